@@ -101,6 +101,9 @@ struct Settings {
     /// Let the clients of other managers reach this host's containers [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     remote_access: Option<bool>,
+    /// Remove unused images while the engine's disk is at least this full; 0 removes none [default: 0]
+    #[arg(long, value_name = "PERCENT")]
+    image_gc_threshold: Option<u8>,
     /// Minimum log level [default: info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
@@ -190,6 +193,8 @@ pub enum ConfigError {
     /// Managers reject a node whose description contains control characters.
     #[error("{key} {value:?} has control characters")]
     ControlCharacters { key: &'static str, value: String },
+    #[error("invalid image-gc-threshold {0}: expected a percentage")]
+    GcThreshold(u8),
     #[error("hostname must not be empty")]
     EmptyHostname,
     #[error("could not read this host's name; set hostname")]
@@ -235,6 +240,8 @@ pub struct Config {
     pub metrics_addr: Option<Endpoint>,
     /// Whether the agent serves the streams that managers open to it.
     pub remote_access: bool,
+    /// The percentage of the engine's disk from which the agent removes old images. Zero removes none.
+    pub image_gc_threshold: u8,
     /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
     pub log_format: LogFormat,
@@ -305,6 +312,7 @@ impl Settings {
             encrypted_port: self.encrypted_port.or(fallback.encrypted_port),
             metrics_addr: self.metrics_addr.or(fallback.metrics_addr),
             remote_access: self.remote_access.or(fallback.remote_access),
+            image_gc_threshold: self.image_gc_threshold.or(fallback.image_gc_threshold),
             log_level: self.log_level.or(fallback.log_level),
             log_format: self.log_format.or(fallback.log_format),
         }
@@ -355,6 +363,10 @@ impl Settings {
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
             metrics_addr: self.metrics_addr.map(|value| endpoint("metrics-addr", &value, PORT_METRICS)).transpose()?,
             remote_access: self.remote_access.unwrap_or(true),
+            image_gc_threshold: match self.image_gc_threshold.unwrap_or(0) {
+                percent @ ..=100 => percent,
+                percent => return Err(ConfigError::GcThreshold(percent)),
+            },
             log_level: self.log_level.unwrap_or_default(),
             log_format: self.log_format.unwrap_or_default(),
             prefer_offline_images: environment.prefer_offline.as_deref() == Some("1"),

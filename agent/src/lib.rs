@@ -23,6 +23,7 @@ mod doctor;
 pub mod executor;
 pub mod gateway;
 pub mod identity;
+mod images;
 mod logs;
 mod metrics;
 pub mod network;

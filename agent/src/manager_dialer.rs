@@ -1,4 +1,4 @@
-//! Opens a dedicated connection to the manager that called this node for logs or for a stream.
+//! Opens a dedicated connection to a manager, for logs, a stream or an image.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
@@ -38,12 +38,19 @@ impl ManagerDialer {
         addrs.push(manager.addr.clone());
         let mut last_error = None;
         for addr in addrs {
-            let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
-            match Connection::open(&addr, config.into(), swarm_pki::manager_server_name(), options).await {
+            match self.connect_to(&addr, options).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last_error = Some(error),
             }
         }
         Err(last_error.expect("there is at least one address"))
+    }
+
+    pub(crate) async fn connect_to<B>(&self, addr: &str, options: ConnectOptions) -> Result<Connection<B>, RpcError>
+    where
+        B: hyper::body::Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+    {
+        let config = swarm_pki::client_config(Arc::clone(&self.identity), &self.roots.borrow().clone());
+        Connection::open(addr, config.into(), swarm_pki::manager_server_name(), options).await
     }
 }

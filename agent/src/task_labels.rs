@@ -11,6 +11,9 @@ pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 /// The host ports that the agent publishes for a container. The engine does not know them.
 pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 
+/// The reference that the client gave, on a container that was created from the agent's tag of that image.
+pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
+
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(crate) fn ports_text(ports: &[PortConfig]) -> String {
     let text = |port: &PortConfig| format!("{}:{}/{}", port.published_port, port.target_port, port.protocol);

@@ -20,6 +20,7 @@ use std::{
 };
 use swarm_protocol::{
     DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay,
+    images::{ImageQuery, ImageRequest, ImageSearch},
     node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
     paths,
 };
@@ -32,6 +33,8 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const HAS_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a manager waits for its nodes, and shorter than the requesting node waits.
+const IMAGE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct LeaderClient {
     store: Store,
@@ -200,10 +203,10 @@ impl NodeNotifier for LeaderClient {
 }
 
 impl StreamLink for LeaderClient {
-    fn call_node(&self, node: NodeId, id: StreamId) -> BoxFuture<'_, CallDelivery> {
+    fn call_node(&self, node: NodeId, id: StreamId, image: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery> {
         Box::pin(async move {
             let (Some(manager), Some(dispatcher)) = (self.own_address(), self.dispatcher.get()) else { return CallDelivery::NoSession };
-            let call = StreamCall { id, manager };
+            let call = StreamCall { id, manager, image };
             match dispatcher.request_stream(node, call.clone()) {
                 CallDelivery::NoSession => {
                     let deliveries = self.relay(paths::DISPATCH_STREAM, &StreamCallRelay { node, call }).await;
@@ -212,6 +215,23 @@ impl StreamLink for LeaderClient {
                 delivery => delivery,
             }
         })
+    }
+
+    fn find_image<'a>(&'a self, query: &'a ImageQuery) -> BoxFuture<'a, ImageSearch> {
+        let searches = self.store.peers().into_iter().map(|manager| async move {
+            if let Some(dispatcher) = self.dispatcher.get().filter(|_| manager.node_id == self.node_id) {
+                return dispatcher.find_image(query).await;
+            }
+            self.peers.call(&manager.addr, paths::DISPATCH_FIND_IMAGE, query).await.unwrap_or_else(|error| {
+                tracing::debug!(manager = %manager.node_id, error = crate::chain(&error), "could not search a manager's nodes for an image");
+                ImageSearch::default()
+            })
+        });
+        Box::pin(crate::dispatcher::collect_sources(
+            query,
+            futures_util::stream::FuturesUnordered::from_iter(searches),
+            IMAGE_SEARCH_TIMEOUT,
+        ))
     }
 
     fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()> {

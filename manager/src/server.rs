@@ -90,6 +90,9 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::CONNECTED_NODES, Permission::Node, post(dispatcher_routes::connected_nodes).with_state(dispatcher.clone())),
         route(paths::LOGS, Permission::Node, post(logs_routes::stream_logs).with_state(handlers.logs.clone())),
         route(paths::STREAM, Permission::Node, post(stream_routes::accept).with_state(handlers.streams.clone())),
+        route(paths::IMAGES_FIND, Permission::Node, post(stream_routes::find_image).with_state(handlers.streams.clone())),
+        route(paths::IMAGES_FETCH, Permission::Node, post(stream_routes::fetch_image).with_state(handlers.streams.clone())),
+        route(paths::IMAGES_NEEDED, Permission::Node, post(stream_routes::needed_images).with_state(handlers.streams.clone())),
         route(paths::ACCESS_RECORD, Permission::ManagerOnly, post(stream_routes::receive_record).with_state(handlers.streams.clone())),
         route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(dispatcher.clone())),
         route(
@@ -105,6 +108,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
             post(dispatcher_routes::endpoints_removed).with_state(dispatcher.clone()),
         ),
         route(paths::DISPATCH_STREAM, Permission::ManagerOnly, post(dispatcher_routes::relay_stream_call).with_state(dispatcher.clone())),
+        route(paths::DISPATCH_FIND_IMAGE, Permission::ManagerOnly, post(dispatcher_routes::find_image).with_state(dispatcher.clone())),
         route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::relay_log_subscription).with_state(dispatcher)),
         route(paths::RAFT_APPEND, Permission::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
         route(paths::RAFT_VOTE, Permission::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),

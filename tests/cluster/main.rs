@@ -7,6 +7,7 @@ mod backup;
 mod bad_input;
 mod clients;
 mod clocks;
+mod cluster_containers;
 mod conformance;
 mod docker_cli;
 mod docker_py;
@@ -17,6 +18,7 @@ mod external_ca;
 mod failover;
 mod golden;
 mod host_failures;
+mod image_sharing;
 mod ipv6;
 mod jobs;
 mod joining;
@@ -60,7 +62,9 @@ fn main() -> ExitCode {
         updates::scenarios,
         reboots::scenarios,
         failover::scenarios,
+        image_sharing::scenarios,
         remote_access::scenarios,
+        cluster_containers::scenarios,
         addresses::scenarios,
         backup::scenarios,
         upgrade::scenarios,

@@ -63,7 +63,7 @@ impl Fixture for Setup {
 }
 
 /// A registry process that is killed on drop.
-struct Registry(Child);
+pub(crate) struct Registry(Child);
 
 impl Drop for Registry {
     fn drop(&mut self) {
@@ -74,7 +74,7 @@ impl Drop for Registry {
 }
 
 impl Registry {
-    fn start(cluster: &Cluster) -> Result<Self> {
+    pub(crate) fn start(cluster: &Cluster) -> Result<Self> {
         let host = cluster.host(1);
         let dir = host.dir().join("registry");
         fs::create_dir_all(&dir)?;
@@ -96,7 +96,7 @@ impl Registry {
     }
 
     /// Pushes two images, and writes a client configuration with the login on the first host.
-    fn push_images(&self, cluster: &Cluster) -> Result<()> {
+    pub(crate) fn push_images(&self, cluster: &Cluster) -> Result<()> {
         let host = cluster.host(1);
         write_config(cluster, "login", &json!({"auths": {address(cluster): {"auth": LOGIN}}}))?;
         let config = config_dir(cluster, "login").display().to_string();
@@ -113,7 +113,7 @@ fn address(cluster: &Cluster) -> String {
     format!("{}:5000", cluster.host(1).ip())
 }
 
-fn image(cluster: &Cluster, tag: &str) -> String {
+pub(crate) fn image(cluster: &Cluster, tag: &str) -> String {
     format!("{}/private:{tag}", address(cluster))
 }
 
@@ -145,7 +145,7 @@ fn remove_image_from_worker(cluster: &Cluster) -> Result<()> {
 }
 
 /// Runs our client with the login.
-fn with_login(cluster: &Cluster, line: &str) -> Result<Output> {
+pub(crate) fn with_login(cluster: &Cluster, line: &str) -> Result<Output> {
     swarm(cluster, &format!("--config {} {line}", config_dir(cluster, "login").display()))
 }
 

@@ -48,7 +48,7 @@ fn set_up() -> Result<Cluster> {
 }
 
 /// Returns a shell on a host in which `$DOCKER` is the oldest client, `$NEW_DOCKER` the newest, and `$SWARM` ours.
-fn shell(cluster: &Cluster, number: u8, script: &str) -> Result<Command> {
+pub(crate) fn shell(cluster: &Cluster, number: u8, script: &str) -> Result<Command> {
     let [old, new] = [[20, 28], [28, 20]].map(|majors| majors.into_iter().find_map(docker_client).context("no docker client"));
     let mut command = cluster.host(number).command("sh");
     command.env("DOCKER", &old?.path).env("NEW_DOCKER", &new?.path).env("SWARM", bin_dir()?.join("swarm"));

@@ -31,7 +31,7 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
     let _lock = StateLock::acquire(&paths.lock)?;
     with_runtime(async {
         stop_orphaned_manager(config, &paths).await;
-        let (executor, networks, network_loops) = prepare_containers(config, &paths, InheritedSockets::from_environment().await)?;
+        let (executor, networks, network_loops) = prepare_containers(config, &paths, InheritedSockets::from_environment().await, None)?;
         let removal = async {
             let mut errors = Vec::new();
             match RecordFile::new(&paths.state_dir).load().map(|record| record.and_then(|record| record.node_id)) {

@@ -1,7 +1,9 @@
 //! The parts of the agent that exist whether or not the host is in a swarm.
 
 use super::paths::Paths;
-use crate::{config::Config, doctor::Doctor, executor::Executor, metrics::Metrics, network::Networks, stream_calls::StreamSender};
+use crate::{
+    config::Config, doctor::Doctor, executor::Executor, images::Images, metrics::Metrics, network::Networks, stream_calls::StreamSender,
+};
 use std::sync::Arc;
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
@@ -11,6 +13,7 @@ pub(crate) struct HostContext {
     pub(crate) config: Config,
     pub(crate) paths: Paths,
     pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) images: Images,
     pub(crate) networks: Networks,
     pub(crate) doctor: Arc<Doctor>,
     pub(crate) metrics: Arc<Metrics>,

@@ -20,6 +20,7 @@ use crate::{
     doctor::Doctor,
     executor::DockerExecutor,
     gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, listen::serve_node_streams, server_tls},
+    images::Images,
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
 };
@@ -112,7 +113,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let listeners = bind(&config, &mut inherited).await?;
     let metrics_listener = OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None))).await.transpose()?;
 
-    let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited)?;
+    let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
+    let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited, Some(images.clone()))?;
     let engine = Engine::new(config.docker_host.clone());
 
     let loops = TaskTracker::new();
@@ -147,6 +149,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         config: config.clone(),
         paths: paths.clone(),
         executor,
+        images: images.clone(),
         networks: networks.clone(),
         description: described,
         driver_fault,
@@ -154,7 +157,10 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
-    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone()).with_networks(networks).with_doctor(doctor);
+    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone())
+        .with_networks(networks)
+        .with_doctor(doctor)
+        .with_images(images);
     critical_loops.push(loops.spawn(serve_node_streams(streams_rx, gateway.clone(), stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {
         let gateway = if index < config.hosts.len() { gateway.clone() } else { gateway.for_cluster() };
@@ -191,13 +197,15 @@ fn prepare_containers(
     config: &Config,
     paths: &Paths,
     mut inherited: InheritedSockets,
+    images: Option<Images>,
 ) -> Result<(Arc<DockerExecutor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
     let docker_host = config.docker_host.to_string();
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
-    let executor =
-        Arc::new(executor.with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()));
+    let executor = Arc::new(
+        executor.with_images(images).with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
+    );
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
     executor.watch_networks(networks.status());

@@ -44,9 +44,14 @@ pub trait Executor: Send + Sync + 'static {
         false
     }
 
-    /// Pulls the image if necessary. Returns the reason of a failed pull, which matters only if `create` finds no image. Dropping the
+    /// Pulls or fetches the image if necessary. Returns the reason of a failed pull, which matters only if `create` finds no image. Dropping the
     /// future cancels the pull.
     fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>>;
+
+    /// Describes the transfer that [`Executor::ensure_image`] waits for, if there is one.
+    fn image_progress(&self, _config: &ContainerConfig) -> Option<String> {
+        None
+    }
 
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;

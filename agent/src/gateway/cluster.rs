@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - A node that fails or does not respond in time causes a warning. A request fails only if it fails on all nodes.
-//! - A request without a meaning for all nodes is rejected. It never acts on this host alone.
+//! - A pull, a build and the like act on this host, whose tags decide which image a new container gets. Any other request without a meaning
+//!   for all nodes is rejected.
 
 use super::{
     Gateway, Scope, Target,
@@ -15,29 +16,37 @@ use super::{
     reply::{self, Body},
     route::{Route, route},
     status::{self, ApiError},
+    survey::{FETCH_IMAGE_PATH, SURVEY_PATH},
     target::query_pairs,
+    volume_placeholder::placeholder_name,
 };
-use crate::{backend::ByteStream, membership::ManagerView};
+use crate::{
+    backend::{BufferedResponse, ByteStream},
+    membership::ManagerView,
+};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use serde::Deserialize as _;
 use serde_json::Value;
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 use swarm_protocol::{
     node_stream::{AccessRecord, NodeSummary},
     paths,
 };
-use swarm_types::NodeId;
+use swarm_types::{NodeId, Timestamp};
 use tokio::time::timeout;
 
 /// The time for a node to connect, and for its engine to list objects.
-const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for an engine to measure or to delete files. The stream of a lost node breaks much earlier.
 const DISK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Further warnings are only logged, because clients limit the size of headers.
 const WARNING_HEADERS_MAX: usize = 20;
+/// The requests under these paths go to the engine of this host, unless they are merged.
+const OWN_HOST_PATH_ROOTS: [&str; 6] = ["version", "images", "build", "session", "grpc", "auth"];
 
 impl Gateway {
     pub(super) async fn serve_on_cluster(
@@ -50,21 +59,53 @@ impl Gateway {
         if route != Route::Ping && matches!(view.manager, ManagerView::None | ManagerView::Locked) {
             return Err(status::no_manager(&view));
         }
-        if let Some(merged) = MergedRequest::of(request.method(), &target.path) {
-            return self.fetch_merged(merged, request.method(), target).await;
+        let (method, path) = (request.method().clone(), target.path.as_str());
+        let volume = path.strip_prefix("/volumes/");
+        if let Some(merged) = MergedRequest::of(&method, path) {
+            return match (self.fetch_merged(merged, &method, target).await, volume.filter(|_| method == Method::GET)) {
+                (Err(error), Some(name)) if error.status == StatusCode::NOT_FOUND => {
+                    let placeholder = target.at(format!("/volumes/{}", placeholder_name(name)));
+                    self.fetch_merged(merged, &method, &placeholder).await.map_err(|_| error)
+                }
+                (response, _) => response,
+            };
         }
-        let is_read = request.method() == Method::GET;
-        match route {
-            Route::Container if names_container => self.inspect_with_node(request, target).await,
+        if names_container && path.ends_with("/rename") {
+            self.check_new_name(target).await?;
+        }
+        match (route, volume) {
+            (Route::Container, _) if names_container => self.inspect_with_node(request, target).await,
             _ if names_container => self.serve_on_any_node(request, target).await,
-            Route::Events => self.merged_events(target).await,
-            Route::Ping | Route::Info | Route::Manager | Route::Doctor | Route::Networks => self.serve_on_this_node(request, target).await,
-            _ if is_read && (route == Route::Network || target.path == "/version") => self.serve_on_this_node(request, target).await,
+            (Route::Events, _) => self.merged_events(target).await,
+            (Route::ContainerCreate, _) => self.create_on_cluster(request, target).await,
+            (Route::NetworkCreate, _) => self.create_network_on_cluster(request, target).await,
+            (Route::NetworkConnect | Route::NetworkDisconnect, _) => self.connect_on_cluster(request, target).await,
+            (_, Some("create")) if method == Method::POST => self.create_volume(request, target).await,
+            (_, Some(name)) if method == Method::DELETE => self.remove_volume(name, target).await,
+            (Route::Ping | Route::Info | Route::Doctor | Route::Networks | Route::Network, _)
+            | (Route::Manager | Route::ServiceUpdate | Route::Distribution, _) => self.serve_on_this_node(request, target).await,
+            (Route::Engine, _) if OWN_HOST_PATH_ROOTS.contains(&path.split('/').nth(1).unwrap_or_default()) => {
+                self.serve_on_this_node(request, target).await
+            }
             _ => {
-                let message =
-                    format!("{} {} is not supported on the cluster socket; use the socket of a node", request.method(), target.path);
+                let message = format!("{method} {path} is not supported on the cluster socket; use the socket of a node");
                 Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, message))
             }
+        }
+    }
+
+    /// Serves the requests of a manager's cluster socket that name no container.
+    pub(super) async fn serve_for_cluster(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+        let (method, path) = (request.method(), target.path.as_str());
+        let is_listed =
+            matches!(route(method, path), Route::Events | Route::ContainerCreate | Route::NetworkConnect | Route::NetworkDisconnect)
+                || MergedRequest::of(method, path).is_some()
+                || (path.starts_with("/volumes/") && matches!(*method, Method::POST | Method::DELETE));
+        match path {
+            SURVEY_PATH => self.survey_node(request).await,
+            FETCH_IMAGE_PATH => self.fetch_image(request).await,
+            _ if is_listed => self.serve_on_this_node(request, target).await,
+            _ => Err(ApiError::new(StatusCode::FORBIDDEN, "this node does not serve the request to other nodes")),
         }
     }
 
@@ -92,17 +133,37 @@ impl Gateway {
         timeout(NODE_TIMEOUT, self.nodes.open(node.id, false, None)).await.map_err(|_| timed_out(NODE_TIMEOUT))?
     }
 
+    pub(super) async fn fetch_from_node(
+        &self,
+        node: &NodeSummary,
+        method: Method,
+        target: &Target,
+        body: Bytes,
+    ) -> Result<BufferedResponse, ApiError> {
+        self.fetch_on(node.id, self.connect_to(node).await?, method, target, body).await
+    }
+
     async fn fetch_merged(&self, request: MergedRequest, method: &Method, target: &Target) -> Result<Response<Body>, ApiError> {
         let (nodes, target) = self.select_nodes(target).await?;
         let target = &target;
         let fetch = |node: NodeSummary| async move { (self.fetch_part(&node, request, method.clone(), target).await, node) };
         let mut results: Vec<_> = stream::iter(nodes).map(fetch).buffer_unordered(CONCURRENT_NODES_MAX).collect().await;
         results.sort_by(|(_, one), (_, other)| one.hostname.cmp(&other.hostname));
+        if request == MergedRequest::Inspection {
+            // As for a new container, the newest build of a tag counts.
+            let times =
+                |image: &Value| [&image["Created"], &image["Metadata"]["LastTagTime"]].map(|time| Timestamp::deserialize(time).ok());
+            results.sort_by_key(|(part, node)| Reverse((part.as_ref().ok().map(times), self.is_this_node(node.id))));
+        }
         let (mut parts, mut errors, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (result, node) in results {
             match result {
                 Ok(part) => parts.push((node, part)),
-                Err(error) if error.status == StatusCode::NOT_FOUND && request == MergedRequest::Inspection => errors.push(error),
+                Err(error) if error.status == StatusCode::NOT_FOUND && request.names_one_object() => errors.push(error),
+                // The image stays on that node, so the client must not see a success.
+                Err(error) if error.status == StatusCode::CONFLICT && request == MergedRequest::ImageRemoval => {
+                    return Err(ApiError::new(error.status, format!("{} (on node {})", error.message, node.hostname)));
+                }
                 Err(error) => {
                     tracing::warn!(node = node.hostname, path = target.path, error = error.message, "the cluster's response lacks a node");
                     warnings.push(format!("{} is left out: {}", node.hostname, error.message));
@@ -132,19 +193,22 @@ impl Gateway {
 
     async fn fetch_part(&self, node: &NodeSummary, request: MergedRequest, method: Method, target: &Target) -> Result<Value, ApiError> {
         let stream = self.connect_to(node).await?;
-        if request == MergedRequest::Prune {
-            let attributes = [("operation", "prune"), ("path", &target.path), ("client", &self.client)];
+        if method != Method::GET {
+            let operation = if request == MergedRequest::Prune { "prune" } else { "remove-image" };
+            let attributes = [("operation", operation), ("path", &target.path), ("client", &self.client)];
             let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
             let record = AccessRecord { node: node.id, container_id: String::new(), container_name: String::new(), attributes };
             self.nodes.call_manager::<()>(paths::INTERNAL_ACCESS_RECORD, &record).await?;
         }
-        let has_sizes = parameter(target, "size").is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
-        let limit =
-            if has_sizes || matches!(request, MergedRequest::Prune | MergedRequest::DiskUsage) { DISK_TIMEOUT } else { NODE_TIMEOUT };
+        let limit = if is_set(target, "size") || method != Method::GET || request == MergedRequest::DiskUsage {
+            DISK_TIMEOUT
+        } else {
+            NODE_TIMEOUT
+        };
         let response =
             timeout(limit, self.fetch_on(node.id, stream, method, target, Bytes::new())).await.map_err(|_| timed_out(limit))??;
         // A response of the wrong shape would displace those of the other nodes.
-        let is_list = matches!(request, MergedRequest::Containers | MergedRequest::Images);
+        let is_list = matches!(request, MergedRequest::Containers | MergedRequest::Images | MergedRequest::ImageRemoval);
         match parse_success::<Value>(&response).filter(|part| if is_list { part.is_array() } else { part.is_object() }) {
             Some(part) => Ok(part),
             None if response.status.as_u16() >= 400 => Err(error_of(&response)),
@@ -170,6 +234,10 @@ impl Gateway {
 
 pub(super) fn parameter(target: &Target, name: &str) -> Option<String> {
     query_pairs(&target.query).into_iter().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value)
+}
+
+pub(super) fn is_set(target: &Target, flag: &str) -> bool {
+    parameter(target, flag).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }
 
 fn timed_out(limit: Duration) -> ApiError {

@@ -4,7 +4,7 @@ use http::Method;
 use swarm_types::NodeId;
 
 /// The method, the path after `/containers/{name}/`, and the operation in the events. Monitors poll the requests without an operation, so
-/// their events would evict all others. Requests that remove or reconfigure a container are absent: scripts use them to clean up one host.
+/// their events would evict all others.
 const CONTAINER_CALLS: [(&str, &str, Option<&str>); 16] = [
     ("GET", "json", None),
     ("GET", "stats", None),
@@ -23,6 +23,17 @@ const CONTAINER_CALLS: [(&str, &str, Option<&str>); 16] = [
     ("POST", "kill", Some("kill")),
     ("POST", "stop", Some("stop")),
 ];
+/// These reach other nodes only on the cluster socket, because scripts use them to set up or clean up one host.
+const CLUSTER_SOCKET_CALLS: [(&str, &str, Option<&str>); 8] = [
+    ("POST", "start", Some("start")),
+    ("DELETE", "", Some("remove")),
+    ("POST", "rename", Some("rename")),
+    ("POST", "update", Some("update")),
+    ("POST", "pause", Some("pause")),
+    ("POST", "unpause", Some("unpause")),
+    ("GET", "changes", Some("diff")),
+    ("GET", "export", Some("export")),
+];
 /// The length of the id of an exec in the engine.
 const ENGINE_ID_CHARS: usize = 64;
 
@@ -31,15 +42,22 @@ pub(super) struct ContainerCall<'a> {
     pub(super) name: &'a str,
     pub(super) action: &'static str,
     pub(super) operation: Option<&'static str>,
+    pub(super) is_for_cluster_socket: bool,
 }
 
 impl<'a> ContainerCall<'a> {
     pub(super) fn of(method: &Method, path: &'a str) -> Option<Self> {
         // The engine shows names with a leading slash, and clients pass them back.
-        let (name, given) = path.strip_prefix("/containers/")?.trim_start_matches('/').split_once('/')?;
-        let (_, action, operation) =
-            CONTAINER_CALLS.into_iter().find(|(known, action, _)| *known == method.as_str() && *action == given)?;
-        Some(Self { name, action, operation })
+        let rest = path.strip_prefix("/containers/")?.trim_start_matches('/');
+        let (name, given) = rest.split_once('/').unwrap_or((rest, ""));
+        let calls = CONTAINER_CALLS.map(|call| (call, false)).into_iter().chain(CLUSTER_SOCKET_CALLS.map(|call| (call, true)));
+        let mut calls = calls.filter(|((known, action, _), _)| *known == method.as_str() && *action == given && !name.is_empty());
+        calls.next().map(|((_, action, operation), is_for_cluster_socket)| Self { name, action, operation, is_for_cluster_socket })
+    }
+
+    /// Returns the path of the same call for a container id.
+    pub(super) fn path_for(&self, id: &str) -> String {
+        format!("/containers/{id}/{}", self.action).trim_end_matches('/').to_owned()
     }
 }
 
@@ -66,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_listed_requests_reach_other_nodes() {
-        let name = |method, path| ContainerCall::of(&method, path).map(|call| call.name);
+        let name = |method, path| ContainerCall::of(&method, path).filter(|call| !call.is_for_cluster_socket).map(|call| call.name);
         assert_eq!(name(Method::POST, "/containers/web.1/exec"), Some("web.1"));
         assert_eq!(name(Method::GET, "/containers//web/attach/ws"), Some("web"));
         for path in ["/containers/json", "/containers/web", "/containers/web/rename", "/containers/web/start", "/containers//json"] {

@@ -211,7 +211,7 @@ fn failure(network: &str, error: &NetworkSetupError) -> ApiError {
 }
 
 /// Returns the user-defined networks of a create request.
-fn networks_of(config: &Value) -> BTreeSet<String> {
+pub(super) fn networks_of(config: &Value) -> BTreeSet<String> {
     let endpoints = config["NetworkingConfig"]["EndpointsConfig"].as_object();
     let named = endpoints.into_iter().flat_map(Map::keys).cloned().chain([text(&config["HostConfig"]["NetworkMode"])]);
     named.filter(|name| !NETWORK_MODES.contains(&name.as_str()) && !name.starts_with("container:")).collect()

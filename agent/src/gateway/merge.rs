@@ -1,5 +1,6 @@
 //! Merges the responses of several engines into the response of one.
 
+use super::volume_placeholder::show_as_requested;
 use http::Method;
 use serde_json::{Value, json};
 use std::{cmp::Reverse, collections::HashMap};
@@ -18,6 +19,7 @@ pub(super) enum MergedRequest {
     Prune,
     /// Inspects an image or a volume on the first node that has it.
     Inspection,
+    ImageRemoval,
 }
 
 impl MergedRequest {
@@ -29,8 +31,14 @@ impl MergedRequest {
             ("GET", ["system", "df"]) => Some(Self::DiskUsage),
             ("GET", ["images", .., "json"] | ["volumes", _]) => Some(Self::Inspection),
             ("POST", ["containers" | "images" | "volumes" | "networks" | "build", "prune"]) => Some(Self::Prune),
+            ("DELETE", ["images", _, ..]) => Some(Self::ImageRemoval),
             _ => None,
         }
+    }
+
+    /// Whether most nodes respond with 404.
+    pub(super) fn names_one_object(self) -> bool {
+        matches!(self, Self::Inspection | Self::ImageRemoval)
     }
 
     /// `limit` is the greatest number of containers in a list.
@@ -39,11 +47,12 @@ impl MergedRequest {
         for (node, mut response) in responses {
             self.name_node(&mut response, &node);
             if self == Self::Inspection {
+                show_as_requested(&mut response);
                 return response;
             }
             add(&mut merged, response);
         }
-        if let Some(items) = merged.as_array_mut() {
+        if let Some(items) = merged.as_array_mut().filter(|_| self != Self::ImageRemoval) {
             items.sort_by_key(|item| Reverse(item["Created"].as_i64()));
             match self {
                 Self::Containers => items.truncate(limit),
@@ -57,10 +66,11 @@ impl MergedRequest {
         let lists: &[&str] = match self {
             Self::Containers | Self::Images => &[""],
             Self::Volumes | Self::DiskUsage => &["/Containers", "/Images", "/Volumes"],
-            Self::Prune | Self::Inspection => &[],
+            Self::Prune | Self::Inspection | Self::ImageRemoval => &[],
         };
         for pointer in lists {
             for item in response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten() {
+                show_as_requested(item);
                 set_entry(item, "Labels", LABEL_NODE_NAME, &node.hostname);
                 if self == Self::Containers {
                     set_node_field(item, node);

@@ -11,8 +11,12 @@
 mod backing;
 mod body;
 mod cluster;
+mod cluster_create;
+mod cluster_networks;
+mod cluster_volumes;
 mod container_call;
 mod container_filter;
+mod container_needs;
 mod container_networks;
 mod containers;
 mod doctor;
@@ -20,6 +24,7 @@ mod engine;
 mod engine_swarm;
 mod events;
 mod filters;
+mod image_pinning;
 mod info;
 pub mod listen;
 mod local;
@@ -37,10 +42,12 @@ mod request_reader;
 mod rewrite;
 pub mod route;
 mod status;
+mod survey;
 mod target;
 mod task_containers;
 mod tls;
 pub mod version;
+mod volume_placeholder;
 
 pub use engine::{Engine, EngineInfo};
 pub use listen::{BindError, Listener};
@@ -50,6 +57,7 @@ use crate::error_chain::chain;
 use crate::{
     backend::BackendError,
     doctor::Doctor,
+    images::Images,
     membership::{ManagerView, Membership},
     network::Networks,
 };
@@ -57,7 +65,6 @@ use container_call::{ContainerCall, split_exec_path};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use manager_client::ManagerClient;
-use merge::MergedRequest;
 use node_client::NodeClient;
 use reply::{Body, relay};
 use route::{Route, route};
@@ -82,11 +89,17 @@ pub struct Gateway {
     client: Arc<str>,
     networks: Option<Networks>,
     doctor: Option<Arc<Doctor>>,
+    images: Option<Images>,
+    /// The cluster socket places one container at a time, so that each placement sees the ones before it.
+    placement_lock: Arc<tokio::sync::Mutex<Option<LastSurvey>>>,
     /// Whether the last network query found the cluster without a leader.
     is_leaderless: Arc<AtomicBool>,
     /// Upgraded connections, which outlive their requests.
     upgrades: TaskTracker,
 }
+
+/// The end of the last survey for a placement, and the nodes that were silent in it.
+type LastSurvey = (tokio::time::Instant, Vec<swarm_types::NodeId>);
 
 /// The containers that the clients of a connection reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +126,8 @@ impl Gateway {
             client: Arc::default(),
             networks: None,
             doctor: None,
+            images: None,
+            placement_lock: Arc::default(),
             is_leaderless: Arc::default(),
             upgrades: TaskTracker::new(),
         }
@@ -131,6 +146,10 @@ impl Gateway {
 
     pub(crate) fn with_doctor(self, doctor: Arc<Doctor>) -> Self {
         Self { doctor: Some(doctor), ..self }
+    }
+
+    pub(crate) fn with_images(self, images: Images) -> Self {
+        Self { images: Some(images), ..self }
     }
 
     pub(crate) async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
@@ -157,15 +176,14 @@ impl Gateway {
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };
-        let names_container = ContainerCall::of(request.method(), &target.path).is_some() || split_exec_path(&target.path).is_some();
+        let call =
+            ContainerCall::of(request.method(), &target.path).filter(|call| self.scope != Scope::Host || !call.is_for_cluster_socket);
+        let names_container = call.is_some() || split_exec_path(&target.path).is_some();
         match (self.scope, names_container) {
             (Scope::Cluster, _) => self.serve_on_cluster(request, &target, names_container).await,
             (Scope::Host, true) => self.serve_on_any_node(request, &target).await,
             (Scope::Host, false) | (Scope::NodeStream, true) => self.serve_on_this_node(request, &target).await,
-            (Scope::NodeStream, false) if target.path == "/events" || MergedRequest::of(request.method(), &target.path).is_some() => {
-                self.serve_on_this_node(request, &target).await
-            }
-            (Scope::NodeStream, false) => Err(ApiError::new(StatusCode::FORBIDDEN, "this node does not serve the request to other nodes")),
+            (Scope::NodeStream, false) => self.serve_for_cluster(request, &target).await,
         }
     }
 
@@ -176,7 +194,7 @@ impl Gateway {
             Route::Events => self.events(request, target).await,
             Route::Networks => self.networks(&target.at("/networks").with_query(&target.query)).await,
             Route::Network => self.network(request, target).await,
-            Route::NetworkCreate => self.create_network(request, target).await,
+            Route::NetworkCreate => self.create_network(body::read(request.into_body()).await?, target).await,
             Route::NetworksPrune => self.prune_networks(target).await,
             Route::NetworkConnect => self.connect_container(request, target).await,
             Route::NetworkDisconnect => self.disconnect_container(request, target).await,
@@ -192,6 +210,8 @@ impl Gateway {
             Route::Reconnect => self.reconnect(request).await,
             Route::Leave => self.leave(&target.query).await,
             Route::Unlock => self.unlock(request).await,
+            Route::Distribution => self.distribution(request, target).await,
+            Route::ServiceUpdate => self.update_service(request, target).await,
             Route::Manager => self.forward_to_manager(request, target).await,
             Route::NotFound => Err(ApiError::new(StatusCode::NOT_FOUND, "page not found")),
             Route::Engine => self.forward_to_engine(request, target).await,
@@ -211,18 +231,19 @@ impl Gateway {
         request.headers_mut().insert(headers::API_VERSION, version);
         let uri = target.manager_uri()?;
         let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
-        let mut response = forwarded.map_err(|error| {
-            tracing::warn!(error = %chain(&error), "the local manager does not respond");
-            match error {
-                BackendError::Connect { .. } => status::no_manager(&self.membership.view()),
-                _ => ApiError::new(
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    format!("the manager of this node did not complete the request: {error}"),
-                ),
-            }
-        })?;
+        let mut response = forwarded.map_err(|error| self.manager_failure(&error))?;
         engine::remove_server_headers(response.headers_mut());
         Ok(response)
+    }
+
+    fn manager_failure(&self, error: &BackendError) -> ApiError {
+        tracing::warn!(error = %chain(error), "the local manager does not respond");
+        match error {
+            BackendError::Connect { .. } => status::no_manager(&self.membership.view()),
+            _ => {
+                ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the manager of this node did not complete the request: {error}"))
+            }
+        }
     }
 
     /// Queries the manager directly, because the view lags behind a manager that has just become ready.

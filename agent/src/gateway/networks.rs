@@ -6,7 +6,6 @@
 use super::{
     Gateway, NEWEST, Target,
     backing::{is_backing_network, read_list},
-    body,
     filters::Filters,
     node_networks,
     reply::{self, Body, relay},
@@ -154,9 +153,7 @@ impl Gateway {
     }
 
     /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique across both, as in Docker.
-    pub(super) async fn create_network(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
-        let (head, body) = request.into_parts();
-        let bytes = body::read(body).await?;
+    pub(super) async fn create_network(&self, bytes: Bytes, target: &Target) -> Result<Response<Body>, ApiError> {
         let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
         let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
         // The backends reject predefined names with their own message.
@@ -171,7 +168,7 @@ impl Gateway {
                     self.remove_if_orphaned(backing).await;
                 }
             }
-            return Ok(relay(self.fetch_from_engine(head.method, target, bytes).await?));
+            return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?));
         }
         let view = self.membership.view();
         let refused = || ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
@@ -183,7 +180,7 @@ impl Gateway {
         {
             return Err(taken(name));
         }
-        let response = self.fetch_from_manager(head.method, target, bytes).await.ok_or_else(refused)?;
+        let response = self.fetch_from_manager(Method::POST, target, bytes).await.ok_or_else(refused)?;
         Ok(relay(response))
     }
 

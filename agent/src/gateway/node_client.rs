@@ -17,7 +17,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_protocol::{ErrorBody, paths};
+use swarm_protocol::{ErrorBody, node_stream::ContainerLocation, paths};
 use swarm_types::NodeId;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -29,17 +29,21 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The oldest is forgotten first. A client inspects its exec right after the stream ends.
 const BROKEN_EXECS_MAX: usize = 4096;
+/// The oldest is forgotten first, and is then found by a search.
+const CREATED_CONTAINERS_MAX: usize = 1024;
 
 #[derive(Clone)]
 pub(super) struct NodeClient {
     pub(super) manager: Endpoint,
     /// The execs whose stream broke. The docker CLI would take the end of such a stream for success.
     broken_execs: Arc<Mutex<VecDeque<String>>>,
+    /// The containers that the cluster socket has created on other nodes. The next requests for them need no search.
+    created: Arc<Mutex<VecDeque<ContainerLocation>>>,
 }
 
 impl NodeClient {
     pub(super) fn new(manager: Endpoint) -> Self {
-        Self { manager, broken_execs: Arc::default() }
+        Self { manager, broken_execs: Arc::default(), created: Arc::default() }
     }
 
     /// Posts to a route of the manager's private socket.
@@ -72,6 +76,21 @@ impl NodeClient {
                 execs.pop_front();
             }
         }))
+    }
+
+    pub(super) fn remember_created(&self, container: ContainerLocation) {
+        let mut created = self.created.lock().expect("the lock is not poisoned");
+        created.truncate(CREATED_CONTAINERS_MAX - 1);
+        created.push_front(container);
+    }
+
+    /// A rename makes the remembered name wrong.
+    pub(super) fn forget_created(&self, id: &str) {
+        self.created.lock().expect("the lock is not poisoned").retain(|container| container.container_id != id);
+    }
+
+    pub(super) fn created_container(&self, id: &str) -> Option<ContainerLocation> {
+        self.created.lock().expect("the lock is not poisoned").iter().find(|container| container.container_id == id).cloned()
     }
 
     pub(super) fn is_exec_broken(&self, id: &str) -> bool {

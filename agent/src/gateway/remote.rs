@@ -58,9 +58,19 @@ impl Gateway {
         if self.inspect_at_engine(call.name).await?.status != StatusCode::NOT_FOUND {
             return self.serve_on_this_node(request, target).await;
         }
+        let container = self.find_container(call.name).await.map_err(|error| match error.status {
+            // `docker rm --force` takes "not found" for success, although a silent node may have the container.
+            StatusCode::NOT_FOUND if request.method() == Method::DELETE => {
+                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.message.replacen("No such container:", "could not find container", 1))
+            }
+            _ => error,
+        })?;
         // The engine words the error for an unknown name.
-        let Some(container) = self.find_container(call.name).await? else { return self.serve_on_this_node(request, target).await };
-        let target = target.at(format!("/containers/{}/{}", container.container_id, call.action)).with_query(&target.query);
+        let Some(container) = container else { return self.serve_on_this_node(request, target).await };
+        let target = target.at(call.path_for(&container.container_id)).with_query(&target.query);
+        if call.action == "rename" {
+            self.nodes.forget_created(&container.container_id);
+        }
         if call.action == "json" && container.task.is_some() {
             return self.inspect_task(&container, &target).await;
         }
@@ -72,7 +82,7 @@ impl Gateway {
             return self.create_exec(stream, body::read(request.into_body()).await?, &target, &container, call).await;
         }
         let arguments = query_pairs(&target.query).into_iter().filter(|(key, _)| key == "path" || key == "signal");
-        self.record_access(&container, call, arguments.collect()).await?;
+        self.record_access(&container, call.operation, arguments.collect()).await?;
         self.forward_to_node(container.node, stream, request, &target).await
     }
 
@@ -80,7 +90,10 @@ impl Gateway {
         self.membership.view().node_id == Some(node)
     }
 
-    async fn find_container(&self, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
+    pub(super) async fn find_container(&self, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
+        if let Some(container) = self.nodes.created_container(name) {
+            return Ok(Some(container));
+        }
         let nodes = match self.nodes.call_manager(paths::INTERNAL_TASK_CONTAINER, &name).await {
             Ok(None) => self.nodes.call_manager(paths::INTERNAL_NODES, &()).await,
             Ok(container) => return Ok(container),
@@ -181,7 +194,7 @@ impl Gateway {
         let config: Value = body::decode(&config)?;
         let fields = config.as_object().into_iter().flatten().filter(|(key, _)| key.eq_ignore_ascii_case("cmd"));
         let command: Vec<_> = fields.flat_map(|(_, words)| words.as_array().into_iter().flatten()).filter_map(Value::as_str).collect();
-        self.record_access(container, call, [("command".to_owned(), command.join(" "))].into()).await?;
+        self.record_access(container, call.operation, [("command".to_owned(), command.join(" "))].into()).await?;
         let response = self.fetch_on(container.node, stream, Method::POST, target, config.to_string().into()).await?;
         Ok(match parse_success::<Value>(&response).as_ref().and_then(|created| created["Id"].as_str()) {
             Some(id) => reply::json(response.status, &json!({"Id": remote_exec_id(id, container.node)})),
@@ -206,13 +219,13 @@ impl Gateway {
         self.forward_to_node(node, stream, request, &target).await
     }
 
-    async fn record_access(
+    pub(super) async fn record_access(
         &self,
         container: &ContainerLocation,
-        call: ContainerCall<'_>,
+        operation: Option<&str>,
         mut attributes: BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
-        let Some(operation) = call.operation else { return Ok(()) };
+        let Some(operation) = operation else { return Ok(()) };
         attributes.extend([("operation".to_owned(), operation.to_owned()), ("client".to_owned(), self.client.to_string())]);
         let (container_id, container_name) = (container.container_id.clone(), container.container_name.clone());
         self.nodes

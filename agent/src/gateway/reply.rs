@@ -27,6 +27,12 @@ pub(crate) fn ok() -> Response<Body> {
     Response::new(empty())
 }
 
+pub(super) fn status(status: StatusCode) -> Response<Body> {
+    let mut response = ok();
+    *response.status_mut() = status;
+    response
+}
+
 pub(crate) fn error(status: StatusCode, message: &str) -> Response<Body> {
     json(status, &serde_json::json!({ "message": message }))
 }

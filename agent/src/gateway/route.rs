@@ -27,6 +27,8 @@ pub enum Route {
     Leave,
     Unlock,
     Doctor,
+    Distribution,
+    ServiceUpdate,
     /// Forwarded to the local manager.
     Manager,
     /// The gateway serves the path, but not with this method.
@@ -64,6 +66,8 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/commit" if *method == Method::POST => Route::Commit,
         "/system/df" if *method == Method::GET => Route::DiskUsage,
         path if path.starts_with("/containers/") && path.ends_with("/json") && *method == Method::GET => Route::Container,
+        path if path.starts_with("/distribution/") && *method == Method::GET => Route::Distribution,
+        path if path.starts_with("/services/") && path.ends_with("/update") && *method == Method::POST => Route::ServiceUpdate,
         path if network_of(path, "connect").is_some() && *method == Method::POST => Route::NetworkConnect,
         path if network_of(path, "disconnect").is_some() && *method == Method::POST => Route::NetworkDisconnect,
         path => {

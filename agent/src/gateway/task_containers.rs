@@ -2,9 +2,10 @@
 
 use crate::{
     network::RESOLV_CONF,
-    task_labels::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
+    task_labels::{LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
 };
 use serde_json::{Value, json};
+use swarm_protocol::images::ImageName;
 use swarm_types::PortConfig;
 
 const ANY_ADDRESS: &str = "0.0.0.0";
@@ -17,6 +18,7 @@ pub(super) fn is_task(summary: &Value) -> bool {
 pub(super) fn edit_summary(summary: &mut Value) {
     let task = summary["Labels"][LABEL_TASK_ID].clone();
     hide_agent_mounts(summary, &task);
+    show_requested_image(summary);
     let published = take_agent_labels(summary.get_mut("Labels"));
     let is_running = summary["State"] == "running" || summary["State"] == "paused";
     let Some(ports) = summary.get_mut("Ports").filter(|_| is_running && !published.is_empty()) else { return };
@@ -31,6 +33,7 @@ pub(super) fn edit_summary(summary: &mut Value) {
 pub(super) fn edit_inspection(container: &mut Value) {
     let task = container["Config"]["Labels"][LABEL_TASK_ID].clone();
     hide_agent_mounts(container, &task);
+    container.get_mut("Config").into_iter().for_each(show_requested_image);
     if let Some(host) = container.get_mut("HostConfig") {
         hide_agent_mounts(host, &task);
         if let Some(host) = host.as_object_mut() {
@@ -47,6 +50,14 @@ pub(super) fn edit_inspection(container: &mut Value) {
 
 pub(super) fn edit_event(event: &mut Value) {
     take_agent_labels(event.pointer_mut("/Actor/Attributes"));
+}
+
+/// Replaces the agent's tag. A container of a committed image inherits the label, but not the tag.
+fn show_requested_image(container: &mut Value) {
+    let requested = container.get_mut("Labels").and_then(Value::as_object_mut).and_then(|labels| labels.remove(LABEL_IMAGE));
+    if let Some(requested) = requested.filter(|_| container["Image"].as_str().and_then(ImageName::from_agent_tag).is_some()) {
+        container["Image"] = requested;
+    }
 }
 
 /// Returns the ports that the agent publishes.

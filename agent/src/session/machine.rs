@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 use swarm_pki::ClockFault;
 use swarm_protocol::{
     Assignment, CloseReason, DiagnoseRequest, FromAgent, FromManager, Generation, Hello, LogSubscription, NodeConfig, PROTOCOL_VERSION,
-    StatusReport, encode, node_stream::StreamCall,
+    StatusReport, encode, images::ImageQuery, node_stream::StreamCall,
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
@@ -53,6 +53,11 @@ pub enum Effect {
     Configure(NodeConfig),
     ReadLogs(LogSubscription),
     OpenStream(StreamCall),
+    /// Looks for the image and sends the result.
+    FindImage {
+        request_id: u64,
+        query: ImageQuery,
+    },
     /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
@@ -102,6 +107,7 @@ pub struct SessionMachine {
 pub struct NodeServices {
     pub has_logs: bool,
     pub has_streams: bool,
+    pub has_images: bool,
 }
 
 impl SessionMachine {
@@ -125,6 +131,7 @@ impl SessionMachine {
             tunnel,
             has_logs: services.has_logs,
             remote_access: Some(services.has_streams),
+            has_images: services.has_images,
         };
         let machine =
             Self { phase: Phase::AwaitingWelcome, config_generation, batch: None, next_seq: 1, has_new_statuses: false, description };
@@ -191,6 +198,7 @@ impl SessionMachine {
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
+            FromManager::FindImage { request_id, query } => vec![Effect::FindImage { request_id, query }],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {
                 vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]

@@ -15,7 +15,9 @@ use std::{
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode, node_stream::StreamCall,
+    DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
+    images::{ImageCopy, ImageQuery, ImageRequest},
+    node_stream::StreamCall,
 };
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
@@ -61,6 +63,13 @@ pub trait NetworkInspector: Send + Sync + 'static {
     fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>>;
 }
 
+/// Offers the images of this host to other nodes.
+pub trait ImageServer: Send + Sync + 'static {
+    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>>;
+    /// Connects to the calling manager and sends the part.
+    fn send(&self, call: StreamCall, request: ImageRequest) -> BoxFuture<'static, ()>;
+}
+
 /// Maintains a session with one of the managers.
 pub struct Session<T> {
     pub node_id: NodeId,
@@ -76,6 +85,8 @@ pub struct Session<T> {
     pub log_subscriptions_tx: Option<mpsc::Sender<LogSubscription>>,
     /// `None` if this host forbids remote access.
     pub stream_calls_tx: Option<mpsc::Sender<StreamCall>>,
+    /// `None` without an engine.
+    pub image_server: Option<Arc<dyn ImageServer>>,
     pub dialer: Arc<dyn Dialer>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
@@ -241,7 +252,11 @@ impl<T: TaskWorker> Session<T> {
             config_generation,
             self.data_path_addr,
             self.tunnel,
-            NodeServices { has_logs: self.log_subscriptions_tx.is_some(), has_streams: self.stream_calls_tx.is_some() },
+            NodeServices {
+                has_logs: self.log_subscriptions_tx.is_some(),
+                has_streams: self.stream_calls_tx.is_some(),
+                has_images: self.image_server.is_some(),
+            },
         );
         let Effect::Send(hello) = hello else { unreachable!("a session starts with a Hello") };
         let transport = tokio::select! {
@@ -371,6 +386,15 @@ impl<T: TaskWorker> Session<T> {
     }
 
     /// Performs an effect that does not change the timers of the session. Returns the resulting event.
+    fn open_stream(&self, mut call: StreamCall) {
+        match (call.image.take(), &self.image_server, &self.stream_calls_tx) {
+            (Some(request), Some(server), _) => drop(tokio::spawn(server.send(call, request))),
+            // A full queue drops the call. The manager resends it.
+            (None, _, Some(calls_tx)) => calls_tx.try_send(call).unwrap_or_else(|error| tracing::debug!(%error, "dropped a stream call")),
+            _ => tracing::debug!("ignored a stream call that this agent does not offer"),
+        }
+    }
+
     async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, SessionEnd> {
         match effect {
             Effect::Send(message) => send(outgoing, &message).await.map(|()| None),
@@ -393,9 +417,14 @@ impl<T: TaskWorker> Session<T> {
                 Ok(None)
             }
             Effect::OpenStream(call) => {
-                // A full queue drops the call. The manager resends it.
-                if let Some(Err(error)) = self.stream_calls_tx.as_ref().map(|calls_tx| calls_tx.try_send(call)) {
-                    tracing::debug!(%error, "dropped a stream call");
+                self.open_stream(call);
+                Ok(None)
+            }
+            Effect::FindImage { request_id, query } => {
+                if let Some(server) = &self.image_server {
+                    let (copy, outgoing) = (server.find(query), outgoing.clone());
+                    // The response is not needed after the session has ended.
+                    tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await }).await) });
                 }
                 Ok(None)
             }

@@ -17,6 +17,9 @@ use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::truncate_status_text};
 use tokio::sync::{mpsc, watch};
 
+/// Each report of an image's progress is a write to the Raft log.
+const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The reconciler's input to an actor. Lost, merged or repeated notifications cost time, never correctness.
 #[derive(Debug, Clone)]
 pub(super) struct Directive {
@@ -180,14 +183,24 @@ impl Actor {
     /// Cancels the pull and succeeds if the task is stopped in the meantime.
     async fn ensure_image(&mut self, progress: &mut LoopState) -> Result<(), StepError> {
         let config = self.container_config()?;
-        let cancelled = wait_for_directive(&mut self.directives, |directive| directive.halt || directive.goal >= TaskGoal::Stopped);
-        tokio::select! {
-            biased;
-            () = cancelled => Ok(()),
-            ensured = self.context.executor.ensure_image(&config) => {
-                progress.pull_failure = ensured.map_err(StepError::classify)?;
-                progress.image = ImageState::EnsuredWith(config.registry_auth);
-                Ok(())
+        let executor = Arc::clone(&self.context.executor);
+        let mut ensured = executor.ensure_image(&config);
+        loop {
+            let cancelled = wait_for_directive(&mut self.directives, |directive| directive.halt || directive.goal >= TaskGoal::Stopped);
+            // All are cancel-safe.
+            tokio::select! {
+                biased;
+                () = cancelled => return Ok(()),
+                ensured = &mut ensured => {
+                    progress.pull_failure = ensured.map_err(StepError::classify)?;
+                    progress.image = ImageState::EnsuredWith(config.registry_auth.clone());
+                    return Ok(());
+                }
+                () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
+            }
+            if let Some(message) = executor.image_progress(&config).filter(|message| *message != self.record.status.message) {
+                self.record.status.message = message;
+                self.report_record().await;
             }
         }
     }

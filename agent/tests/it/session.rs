@@ -101,6 +101,7 @@ impl Fixture {
             tasks: tasks.clone(),
             log_subscriptions_tx: None,
             stream_calls_tx: None,
+            image_server: None,
             dialer: Arc::new(TlsDialer {
                 identity: Arc::new(LiveIdentity::new(credentials)),
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,

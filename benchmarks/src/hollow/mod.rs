@@ -137,6 +137,7 @@ impl Node {
             tasks,
             log_subscriptions_tx: None,
             stream_calls_tx: None,
+            image_server: None,
             dialer: Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
             managers: managers_seen,
             hint_rx: None,

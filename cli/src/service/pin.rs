@@ -1,7 +1,7 @@
 //! Pins an image to a digest, so that every node runs the same image.
 //!
-//! The daemon queries the registry. An error or a timeout is only a warning, because the image may exist only on the hosts. Each node then
-//! resolves the tag itself.
+//! The daemon queries the registry, and then the engines of the cluster. An error or a timeout is only a warning. Each node then resolves
+//! the tag itself.
 
 use crate::cli::Cli;
 use serde::Deserialize;
@@ -11,6 +11,8 @@ use swarm_types::{ContainerSpec, Placement, Platform, RegistryAuth, TaskSpec};
 
 /// After this timeout the command continues without a digest.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Applies to a name without a registry. The daemon may have to read the whole image to learn the digest of its config.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Response of `GET /distribution/{name}/json`.
 #[derive(Debug, Deserialize)]
@@ -46,7 +48,9 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&Regist
     }
     // A valid image reference needs no escaping in a path.
     let path = format!("/distribution/{}/json", container.image);
-    let result = tokio::time::timeout(REGISTRY_TIMEOUT, cli.api.get_with_auth::<Distribution>(&path, auth)).await;
+    let has_registry = container.image.starts_with(&format!("{}/", image.domain));
+    let time_limit = if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
+    let result = tokio::time::timeout(time_limit, cli.api.get_with_auth::<Distribution>(&path, auth)).await;
     let Ok(Ok(distribution)) = result else {
         return Some(warning(&container.image));
     };

@@ -2,7 +2,7 @@
 
 use crate::command_line::values;
 use crate::service::flags::parse::duration;
-use swarm_types::{Availability, ExternalCa, Nanos, SwarmSpec};
+use swarm_types::{Availability, ExternalCa, ImageSharing, Nanos, SwarmSpec};
 
 /// Flags for the cluster spec.
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -22,6 +22,12 @@ pub(crate) struct SpecFlags {
     /// Let the clients of managers reach the containers of other nodes ("on", "off") (default "on")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) remote_access: Option<bool>,
+    /// Let nodes fetch missing images from each other; with "managers" only their tags count ("on", "managers", "off") (default "on")
+    #[arg(long, value_name = "string", value_parser = image_sharing)]
+    pub(crate) image_sharing: Option<ImageSharing>,
+    /// Let one node pull an image with a digest, and the others fetch it from that node ("on", "off") (default "off")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) share_pulled_images: Option<bool>,
     /// Number of additional Raft snapshots to retain
     #[arg(long, value_name = "uint", value_parser = values::uint)]
     pub(crate) max_snapshots: Option<u64>,
@@ -47,6 +53,8 @@ impl SpecFlags {
         *period = self.dispatcher_heartbeat.unwrap_or(*period);
         spec.dispatcher.join_timeout = self.join_timeout.or(spec.dispatcher.join_timeout);
         spec.remote_access = self.remote_access.or(spec.remote_access);
+        spec.image_sharing = self.image_sharing.or(spec.image_sharing);
+        spec.share_pulled_images = self.share_pulled_images.or(spec.share_pulled_images);
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
@@ -57,6 +65,10 @@ impl SpecFlags {
             }
         }
     }
+}
+
+fn image_sharing(text: &str) -> Result<ImageSharing, &'static str> {
+    text.parse().map_err(|_| "expected \"on\", \"managers\" or \"off\"")
 }
 
 fn on_or_off(text: &str) -> Result<bool, &'static str> {

@@ -128,9 +128,9 @@ fn a_hanging_registry_times_out() {
         Some((201, json!({"ID": id('n')}).to_string()))
     });
     let started = Instant::now();
-    let mut command = daemon.command("service create -d img");
+    let mut command = daemon.command("service create -d registry.test/img");
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the CLI starts");
     let warned = CliOutput::from_process(&child.wait_with_output().expect("the CLI exits"));
-    assert!(warned.err.starts_with("image img:latest could not be accessed on a registry"), "{}", warned.err);
+    assert!(warned.err.starts_with("image registry.test/img:latest could not be accessed on a registry"), "{}", warned.err);
     assert!(started.elapsed() < Duration::from_secs(300), "it took {:?}", started.elapsed());
 }

@@ -15,6 +15,7 @@ pub mod dispatch;
 pub mod error;
 pub mod frame;
 pub mod headers;
+pub mod images;
 pub mod logs;
 pub mod network;
 pub mod node_stream;

@@ -23,6 +23,9 @@ pub const CHUNK_BYTES_MAX: usize = 128 << 10;
 pub struct StreamCall {
     pub id: StreamId,
     pub manager: RemoteManager,
+    /// Makes the node send a part of an image instead. Nothing reaches the node on such a stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<crate::images::ImageRequest>,
 }
 
 /// The receiver sends the call to the node if it holds the node's session.

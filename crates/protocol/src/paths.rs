@@ -19,6 +19,12 @@ pub const SESSION: &str = "/session";
 pub const LOGS: &str = "/logs";
 /// `AcceptStreamQuery` and the chunks of the node → the chunks of the caller.
 pub const STREAM: &str = "/node-stream";
+/// `FindImageRequest` → `FindImageResponse`.
+pub const IMAGES_FIND: &str = "/images/find";
+/// `FetchImageRequest` → the bytes that the source sends.
+pub const IMAGES_FETCH: &str = "/images/fetch";
+/// A set of `ImageName` and image ids, as texts → those that a task, a service or a rollback needs.
+pub const IMAGES_NEEDED: &str = "/images/needed";
 /// No body: the calling node leaves the cluster.
 pub const LEAVE: &str = "/leave";
 /// A set of `NodeId` → the host names of those nodes that have a session, by id.
@@ -46,6 +52,8 @@ pub const DISPATCH_ENDPOINTS_REMOVED: &str = "/dispatch/endpoints-removed";
 pub const DISPATCH_LOGS: &str = "/dispatch/logs";
 /// `StreamCallRelay` → `CallDelivery`.
 pub const DISPATCH_STREAM: &str = "/dispatch/stream";
+/// `ImageQuery` → `ImageSearch`, from the receiver's sessions.
+pub const DISPATCH_FIND_IMAGE: &str = "/dispatch/find-image";
 /// `AccessRecord` → `()`.
 pub const ACCESS_RECORD: &str = "/access-record";
 /// The common prefix of all Raft paths.
@@ -99,5 +107,7 @@ pub const INTERNAL_STREAM: &str = "/internal/stream";
 pub const INTERNAL_TASK_CONTAINER: &str = "/internal/task-container";
 /// `()` → `Vec<NodeSummary>`. Responds with 403 while remote access is off.
 pub const INTERNAL_NODES: &str = "/internal/nodes";
+/// `ContainerPlacement` → `NodeId`. A 409 says why no node fits.
+pub const INTERNAL_PLACE_CONTAINER: &str = "/internal/place-container";
 /// `AccessRecord` → `()`.
 pub const INTERNAL_ACCESS_RECORD: &str = "/internal/access-record";

@@ -80,6 +80,8 @@ pub enum FromAgent {
     Problems(Vec<String>),
     /// The response to [`FromManager::Diagnose`].
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
+    /// The response to [`FromManager::FindImage`].
+    ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
     /// The agent closes the session on purpose. The reason appears in the log and in the node's status.
     Goodbye { reason: String },
 }
@@ -105,6 +107,9 @@ pub struct Hello {
     /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent does not know that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
+    /// Whether the agent accepts [`FromManager::FindImage`], and stream calls for images.
+    #[serde(default)]
+    pub has_images: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -143,6 +148,11 @@ pub enum FromManager {
     ReadLogs(crate::LogSubscription),
     /// Repeated until the node connects. The manager accepts only the first connection.
     OpenStream(crate::node_stream::StreamCall),
+    /// Asks whether the node's engine has an image.
+    FindImage {
+        request_id: u64,
+        query: crate::images::ImageQuery,
+    },
     Close(CloseReason),
 }
 

@@ -99,6 +99,7 @@ impl Intruder {
             tunnel: None,
             has_logs: true,
             remote_access: None,
+            has_images: false,
         };
         let forge = |task: &Value| {
             let status = TaskStatus { state: TaskState::Failed, message: FORGED.into(), ..TaskStatus::default() };

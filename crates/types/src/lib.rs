@@ -31,6 +31,7 @@ pub mod node;
 pub mod payload;
 pub mod registry_auth;
 pub mod service;
+pub mod standalone;
 pub mod swarm;
 pub mod task;
 pub mod task_spec;

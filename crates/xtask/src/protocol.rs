@@ -10,6 +10,7 @@ const FOREIGN_PHRASES: &[&str] = &[
     "API version",               // dockerd
     "container name",            // dockerd
     "No such image",             // dockerd
+    "Error unpacking",           // dockerd
     "No such file or directory", // nft
     "credentials not found",     // credential helpers
     "could not acquire lock",    // sled

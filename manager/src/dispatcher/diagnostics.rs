@@ -1,40 +1,22 @@
 //! Collects network diagnoses from the nodes that have a session on this manager.
 
 use super::shared::{DiagnoseSender, DispatcherState};
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::time::Duration;
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId};
-use tokio::sync::mpsc;
 
 /// Longer than the checks of a node whose packets are all lost, and shorter than the timeout of the request from another manager.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 /// Limits the queued requests per session. Further requests skip that node.
 pub(super) const REQUESTS_QUEUED_MAX: usize = 4;
 
-/// The diagnoses that wait for responses, by request id.
-#[derive(Debug, Default)]
-pub(super) struct PendingDiagnoses(Mutex<HashMap<u64, mpsc::Sender<(NodeId, NodeDiagnosis)>>>);
-
-impl PendingDiagnoses {
-    /// Delivers a node's response, unless its request has timed out.
-    pub(super) fn deliver(&self, request_id: u64, node: NodeId, diagnosis: NodeDiagnosis) {
-        let pending = self.0.lock().expect("the lock is not poisoned");
-        if let Some(responses_tx) = pending.get(&request_id) {
-            // The channel has capacity for one response per node. Surplus responses are dropped.
-            let _ = responses_tx.try_send((node, diagnosis));
-        }
-    }
-}
-
 /// Queries all local sessions. Omits nodes that do not respond in time.
 pub(super) async fn diagnose_local(shared: &DispatcherState, request: DiagnoseRequest) -> Vec<NodeDiagnosis> {
-    let request_id: u64 = rand::random();
     let nodes: Vec<(NodeId, DiagnoseSender)> = {
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
         sessions.iter().map(|(node, entry)| (*node, entry.diagnose_tx.clone())).collect()
     };
-    let (responses_tx, mut responses_rx) = mpsc::channel(nodes.len().max(1));
-    shared.diagnoses.0.lock().expect("the lock is not poisoned").insert(request_id, responses_tx);
+    let (request_id, mut responses_rx) = shared.diagnoses.add(nodes.len());
     let mut outstanding = nodes.iter().filter(|(_, diagnose_tx)| diagnose_tx.try_send((request_id, request)).is_ok()).count();
     let mut diagnoses = Vec::new();
     let collected = async {
@@ -47,6 +29,5 @@ pub(super) async fn diagnose_local(shared: &DispatcherState, request: DiagnoseRe
     if tokio::time::timeout(RESPONSE_TIMEOUT, collected).await.is_err() {
         tracing::debug!(outstanding, "some nodes did not send a network diagnosis in time");
     }
-    shared.diagnoses.0.lock().expect("the lock is not poisoned").remove(&request_id);
     diagnoses
 }

@@ -15,6 +15,7 @@ mod diagnostics;
 mod digests;
 mod draining;
 mod host_probe;
+mod image_search;
 mod journal;
 mod leader;
 mod leader_link;
@@ -23,11 +24,13 @@ mod liveness;
 mod networks;
 mod node_writes;
 mod outbox;
+mod responses;
 mod session;
 mod shared;
 mod statuses;
 mod task_aliases;
 
+pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 
@@ -47,8 +50,9 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
+    AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse, FromManager,
     LeaderMessage, LeaderResponse, LogSubscription,
+    images::{ImageQuery, ImageSearch},
     node_stream::{CallDelivery, StreamCall},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
@@ -87,7 +91,8 @@ impl Dispatcher {
             progress: watch::Sender::new(()),
             data_path_changed: Notify::new(),
             drains: draining::PendingDrains::default(),
-            diagnoses: diagnostics::PendingDiagnoses::default(),
+            diagnoses: responses::PendingRequests::default(),
+            image_searches: responses::PendingRequests::default(),
             closed: Mutex::default(),
             digest_now: Notify::new(),
             leader,
@@ -196,15 +201,21 @@ impl Dispatcher {
     pub fn request_stream(&self, node: NodeId, call: StreamCall) -> CallDelivery {
         let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
         let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
-        match session.remote_access {
+        let services = session.services;
+        match if call.image.is_some() { services.has_images.then_some(true) } else { services.remote_access } {
             None => CallDelivery::Unsupported,
             Some(false) => CallDelivery::Forbidden,
             Some(true) => {
                 // A full queue means a slow agent. The caller retries.
-                let _ = session.stream_calls_tx.try_send(call);
+                let _ = session.calls_tx.try_send(FromManager::OpenStream(call));
                 CallDelivery::Sent
             }
         }
+    }
+
+    /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond in time.
+    pub async fn find_image(&self, query: &ImageQuery) -> ImageSearch {
+        image_search::search_sessions(&self.shared, query).await
     }
 
     /// Reports that a node left the swarm. If that fails, the leader notices the missing session.

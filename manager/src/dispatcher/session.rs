@@ -115,7 +115,11 @@ impl Session {
         if let Err(end) = self.register(&hello, session_id, from).await {
             return end;
         }
-        let inbox = self.shared.add_session(node_id, session_id, hello.remote_access);
+        let inbox = self.shared.add_session(
+            node_id,
+            session_id,
+            super::shared::AgentServices { remote_access: hello.remote_access, has_images: hello.has_images },
+        );
         drop(opening);
         // A stop before the session was added has not closed it.
         if *self.shared.stopping.borrow() {
@@ -204,7 +208,7 @@ impl Session {
         mut frames: Frames,
         inbox: SessionInbox,
     ) -> SessionEnd {
-        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions, mut stream_calls_rx } = inbox;
+        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions, mut calls_rx } = inbox;
         let mut sent = SentAssignments::new(hello.generation);
         let mut draining = DrainFutures::new();
         let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
@@ -237,6 +241,7 @@ impl Session {
                                 self.shared.record_applied(node_id, session_id, index);
                             }
                             FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
+                            FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, copy),
                             message => {
                                 if let Err(end) = handle_report(node_id, message, &mut outbox) {
                                     return end;
@@ -274,8 +279,8 @@ impl Session {
                         return end;
                     }
                 }
-                Some(call) = stream_calls_rx.recv() => {
-                    if let Err(end) = self.send(&FromManager::OpenStream(call)).await {
+                Some(call) = calls_rx.recv() => {
+                    if let Err(end) = self.send(&call).await {
                         return end;
                     }
                 }
@@ -396,7 +401,7 @@ fn known_index(state: &State, generation: Generation) -> Option<u64> {
 
 fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), SessionEnd> {
     match message {
-        FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
+        FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } | FromAgent::ImageCopy { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
             for StatusReport { status, .. } in &mut reports {
                 replace_control(&mut status.message);

@@ -1,13 +1,13 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
-use super::{LeaderLink, Timing, diagnostics, draining, journal, leader};
+use super::{LeaderLink, Timing, diagnostics, draining, journal, leader, responses::PendingRequests};
 use crate::{loops::Loops, quota::Quota, store::Store};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, LogSubscription, node_stream::StreamCall};
-use swarm_types::{NetworkId, NodeId, SessionId};
+use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, FromManager, LogSubscription, images::ImageCopy};
+use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::Instant,
@@ -15,8 +15,8 @@ use tokio::{
 
 /// Limits the queued log requests per agent. Further requests are dropped, and the caller retries.
 const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
-/// Limits the queued stream calls per agent, in the same way.
-const STREAM_CALLS_QUEUED_MAX: usize = 256;
+/// Limits the queued stream calls and image searches per agent, in the same way.
+const CALLS_QUEUED_MAX: usize = 256;
 
 pub(super) struct DispatcherState {
     pub(super) store: Store,
@@ -33,7 +33,8 @@ pub(super) struct DispatcherState {
     /// Signals that a node's data path address changed.
     pub(super) data_path_changed: Notify,
     pub(super) drains: draining::PendingDrains,
-    pub(super) diagnoses: diagnostics::PendingDiagnoses,
+    pub(super) diagnoses: PendingRequests<NodeDiagnosis>,
+    pub(super) image_searches: PendingRequests<Option<ImageCopy>>,
     pub(super) closed: Mutex<Vec<ClosedSession>>,
     pub(super) digest_now: Notify,
     pub(super) leader: leader::LeaderHandle,
@@ -55,9 +56,15 @@ pub(super) struct SessionHandle {
     pub(super) diagnose_tx: DiagnoseSender,
     pub(super) progress: draining::NetworkProgress,
     pub(super) log_subscriptions: mpsc::Sender<LogSubscription>,
-    pub(super) stream_calls_tx: mpsc::Sender<StreamCall>,
-    /// From the agent's Hello.
+    pub(super) calls_tx: mpsc::Sender<FromManager>,
+    pub(super) services: AgentServices,
+}
+
+/// The fields of the agent's Hello that say which calls it accepts.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AgentServices {
     pub(super) remote_access: Option<bool>,
+    pub(super) has_images: bool,
 }
 
 /// The receiving ends of a [`SessionHandle`].
@@ -66,7 +73,7 @@ pub(super) struct SessionInbox {
     pub(super) closing: watch::Receiver<Option<CloseReason>>,
     pub(super) diagnose_rx: mpsc::Receiver<(u64, DiagnoseRequest)>,
     pub(super) log_subscriptions: mpsc::Receiver<LogSubscription>,
-    pub(super) stream_calls_rx: mpsc::Receiver<StreamCall>,
+    pub(super) calls_rx: mpsc::Receiver<FromManager>,
 }
 
 /// Whether an agent can reach a leader through this or another manager.
@@ -82,18 +89,18 @@ pub(super) enum LeaderStatus {
 
 impl DispatcherState {
     /// Adds a session, and closes the node's previous one.
-    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId, remote_access: Option<bool>) -> SessionInbox {
+    pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId, services: AgentServices) -> SessionInbox {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
         let (diagnose_tx, diagnose_rx) = mpsc::channel(diagnostics::REQUESTS_QUEUED_MAX);
         let (log_subscriptions, subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
-        let (stream_calls_tx, stream_calls_rx) = mpsc::channel(STREAM_CALLS_QUEUED_MAX);
+        let (calls_tx, calls_rx) = mpsc::channel(CALLS_QUEUED_MAX);
         let inbox = SessionInbox {
             wake: Arc::clone(&wake),
             closing: close.subscribe(),
             diagnose_rx,
             log_subscriptions: subscriptions_rx,
-            stream_calls_rx,
+            calls_rx,
         };
         let entry = SessionHandle {
             session_id,
@@ -102,8 +109,8 @@ impl DispatcherState {
             diagnose_tx,
             progress: draining::NetworkProgress::default(),
             log_subscriptions,
-            stream_calls_tx,
-            remote_access,
+            calls_tx,
+            services,
         };
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {

@@ -1,12 +1,15 @@
 //! Connects the local agent with the agent of any node, for remote access to containers ([`swarm_protocol::node_stream`]).
 //!
+//! The same calls carry the parts of images from node to node (`images.rs`).
+//!
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
 //! Invariants:
-//! - Only the local agent opens a stream, and only the called node can accept it.
+//! - Only the local agent opens a stream to a gateway, and only the called node can accept it.
 //! - A stream ends when the cluster forbids remote access or removes the node.
 //! - The manager neither parses nor queues the bytes of a stream.
 
+mod images;
 mod locate;
 pub(crate) mod routes;
 
@@ -23,7 +26,10 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_protocol::node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery};
+use swarm_protocol::{
+    images::{ImageQuery, ImageRequest, ImageSearch},
+    node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery},
+};
 use swarm_state::State;
 use swarm_types::{NodeId, NodeState, StreamId, limits::truncate_status_text};
 use tokio::{
@@ -41,7 +47,9 @@ const NO_SESSION_DELAY: Duration = Duration::from_millis(200);
 /// Reaches the sessions and the event logs of all managers.
 pub trait StreamLink: Send + Sync {
     /// Asks `node` to connect to this manager.
-    fn call_node(&self, node: NodeId, id: StreamId) -> BoxFuture<'_, CallDelivery>;
+    fn call_node(&self, node: NodeId, id: StreamId, image: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery>;
+    /// Searches all nodes that have a session.
+    fn find_image<'a>(&'a self, query: &'a ImageQuery) -> BoxFuture<'a, ImageSearch>;
     /// Sends the record to the other managers. A manager that does not respond misses it.
     fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()>;
 }
@@ -72,6 +80,7 @@ pub struct NodeStreams {
     link: Arc<dyn StreamLink>,
     events: EventLog,
     pending: Arc<Mutex<HashMap<(NodeId, StreamId), PendingStream>>>,
+    image_searches: Arc<images::RecentSearches>,
 }
 
 /// A stream that waits for its node.
@@ -83,22 +92,33 @@ struct PendingStream {
 impl NodeStreams {
     #[must_use]
     pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
-        Self { store, link, events, pending: Arc::default() }
+        Self { store, link, events, pending: Arc::default(), image_searches: Arc::default() }
+    }
+
+    /// Opens a stream to the gateway of a node, and returns its bytes.
+    async fn open(&self, query: OpenStreamQuery, to_node: Body) -> Result<Body, OpenError> {
+        check_access(&self.store.state(), query.node)?;
+        let from_node = self.call(query, None, self.end_when_forbidden(query.node, to_node)).await?;
+        Ok(self.end_when_forbidden(query.node, from_node))
     }
 
     /// Calls the node until it connects, and returns its bytes. Dropping the future withdraws the call.
-    async fn open(&self, OpenStreamQuery { node, wait }: OpenStreamQuery, to_node: Body) -> Result<Body, OpenError> {
+    async fn call(
+        &self,
+        OpenStreamQuery { node, wait }: OpenStreamQuery,
+        image: Option<ImageRequest>,
+        to_node: Body,
+    ) -> Result<Body, OpenError> {
         let state = self.store.state();
-        check_access(&state, node)?;
         let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
         let hostname = hostname(&state, node);
         let (id, (from_node_tx, from_node_rx)) = (StreamId::from_random(rand::random()), oneshot::channel());
-        let stream = PendingStream { to_node: self.end_when_forbidden(node, to_node), from_node_tx };
+        let stream = PendingStream { to_node, from_node_tx };
         self.pending.lock().expect("the lock is not poisoned").insert((node, id), stream);
         let _registration = Registration(self, (node, id));
         let calls = async {
             loop {
-                match self.link.call_node(node, id).await {
+                match self.link.call_node(node, id, image.clone()).await {
                     CallDelivery::Forbidden => return OpenError::NodeForbids(hostname.clone()),
                     CallDelivery::Unsupported => return OpenError::Unsupported(hostname.clone()),
                     CallDelivery::NoSession if is_down => return OpenError::Down(hostname.clone()),
@@ -110,7 +130,7 @@ impl NodeStreams {
         };
         tokio::select! {
             biased;
-            Ok(from_node) = from_node_rx => Ok(self.end_when_forbidden(node, from_node)),
+            Ok(from_node) = from_node_rx => Ok(from_node),
             error = timeout(OPEN_TIMEOUT, calls) => Err(error.unwrap_or_else(|_| OpenError::Timeout(hostname.clone()))),
         }
     }

@@ -1,6 +1,6 @@
 //! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`] describes the requests.
 
-use super::{NodeStreams, OpenError, locate::find_task_container};
+use super::{NodeStreams, OpenError, images::retain_needed, locate::find_task_container};
 use crate::server::{CallError, Msgpack, caller, node_of};
 use axum::{
     Extension, Json, Router,
@@ -9,12 +9,14 @@ use axum::{
     routing::post,
 };
 use http::StatusCode;
+use std::collections::BTreeSet;
 use swarm_pki::Peer;
 use swarm_protocol::{
+    images::{FetchImageRequest, FindImageRequest, FindImageResponse},
     node_stream::{AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery},
     paths,
 };
-use swarm_types::NodeId;
+use swarm_types::{NodeId, standalone::ContainerPlacement};
 
 /// Returns the routes for the agent of `node_id`. Port 2377 must not serve them.
 pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
@@ -22,6 +24,7 @@ pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
         .route(paths::INTERNAL_STREAM, post(open))
         .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
         .route(paths::INTERNAL_NODES, post(list_nodes))
+        .route(paths::INTERNAL_PLACE_CONTAINER, post(place_container))
         .route(paths::INTERNAL_ACCESS_RECORD, post(move |streams, record| record_access(streams, node_id, record)))
         .with_state(streams)
 }
@@ -36,6 +39,11 @@ async fn locate(State(streams): State<NodeStreams>, Json(name): Json<String>) ->
 
 async fn list_nodes(State(streams): State<NodeStreams>, Json(()): Json<()>) -> Result<Json<Vec<NodeSummary>>, CallError> {
     Ok(Json(streams.list_nodes()?))
+}
+
+async fn place_container(State(streams): State<NodeStreams>, Json(placement): Json<ContainerPlacement>) -> Result<Json<NodeId>, CallError> {
+    let node = swarm_planner::place_container(&streams.store.state(), &placement);
+    node.map(Json).map_err(|error| CallError::new(StatusCode::CONFLICT, error.to_string()))
 }
 
 async fn record_access(State(streams): State<NodeStreams>, node_id: NodeId, Json(record): Json<AccessRecord>) -> Json<()> {
@@ -64,6 +72,32 @@ pub(crate) async fn receive_record(
 ) -> Result<Msgpack<()>, CallError> {
     streams.add_event(node_of(caller(&peer)?)?, record);
     Ok(Msgpack(()))
+}
+
+pub(crate) async fn find_image(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<FindImageRequest>,
+) -> Result<Msgpack<FindImageResponse>, CallError> {
+    streams.find_image(node_of(caller(&peer)?)?, request).await.map(Msgpack)
+}
+
+pub(crate) async fn fetch_image(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<FetchImageRequest>,
+) -> Result<Body, CallError> {
+    streams.fetch_image(node_of(caller(&peer)?)?, request).await
+}
+
+/// Reads the newest state, because the node removes the other images.
+pub(crate) async fn needed_images(
+    State(streams): State<NodeStreams>,
+    Msgpack(mut names): Msgpack<BTreeSet<String>>,
+) -> Result<Msgpack<BTreeSet<String>>, CallError> {
+    let state = streams.store.linearizable().await.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    retain_needed(&state, &mut names);
+    Ok(Msgpack(names))
 }
 
 impl From<OpenError> for CallError {

@@ -1,6 +1,7 @@
 use super::{locate::find_task_container, *};
 use crate::store::testing::LocalLog;
 use http_body_util::BodyExt as _;
+use swarm_protocol::images::{FetchImageRequest, FindImageRequest, ImageCopy, ImageName, ImagePart, ImageSource, SearchKind};
 use swarm_state::{Batch, Change, Cluster, Object};
 use swarm_types::{ClusterId, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, Timestamp};
 use tokio::sync::mpsc;
@@ -16,9 +17,21 @@ fn batch(changes: Vec<Change>) -> Batch {
 struct FakeLink(CallDelivery, mpsc::Sender<StreamId>);
 
 impl StreamLink for FakeLink {
-    fn call_node(&self, _: NodeId, id: StreamId) -> BoxFuture<'_, CallDelivery> {
+    fn call_node(&self, _: NodeId, id: StreamId, _: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery> {
         let _ = self.1.try_send(id);
         Box::pin(std::future::ready(self.0))
+    }
+
+    fn find_image<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, ImageSearch> {
+        let copy = |number| ImageCopy {
+            platform: swarm_types::Platform::default(),
+            has_name: true,
+            is_in_registry: false,
+            created_at: Timestamp::default().after(Duration::from_secs(number)),
+            tagged_at: Timestamp::default(),
+        };
+        let source = |number: u8| ImageSource { node: node(number), hostname: format!("h{number}"), copy: copy(number.into()) };
+        Box::pin(std::future::ready(ImageSearch { sources: vec![source(2), source(3)], response_count: 2 }))
     }
 
     fn share_record(&self, _: AccessRecord) -> BoxFuture<'_, ()> {
@@ -106,4 +119,19 @@ fn names_and_ids_select_a_container() {
         assert_eq!(find(&name), Ok(expected.map(str::to_owned)), "{name}");
     }
     assert!(find("abcdefabcdef").is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_a_task_reaches_an_image_only_by_its_digest() {
+    let (streams, _calls_rx) = streams(CallDelivery::NoSession).await;
+    let mut worker = swarm_fixtures::ready_node(node(9), "h9", Timestamp::default());
+    worker.role = swarm_types::Role::Worker;
+    streams.store.propose(batch(vec![Change::create(Object::Node(Arc::new(worker)))])).await.unwrap();
+    let [tag, digest] = ["shop".to_owned(), format!("shop@sha256:{}", "1".repeat(64))].map(|text| ImageName::parse(&text).unwrap());
+    for (name, source_count, error) in [(tag, 0, "no task of this node has the image shop:latest"), (digest, 2, "node h1 has no session")] {
+        let found = streams.find_image(node(9), FindImageRequest { name: name.clone(), kind: SearchKind::Pinned }).await;
+        assert_eq!(found.unwrap_or_default().sources.len(), source_count);
+        let fetched = streams.fetch_image(node(9), FetchImageRequest { source: node(1), name, part: ImagePart::Manifest }).await;
+        assert!(fetched.unwrap_err().message.starts_with(error), "{error}");
+    }
 }

@@ -11,6 +11,7 @@ use swarm_pki::Peer;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
     LeaderMessage, LeaderResponse, LogSubscriptionRelay,
+    images::{ImageQuery, ImageSearch},
     node_stream::{CallDelivery, StreamCallRelay},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
@@ -123,4 +124,8 @@ pub(super) async fn relay_stream_call(
     Msgpack(StreamCallRelay { node, call }): Msgpack<StreamCallRelay>,
 ) -> Msgpack<CallDelivery> {
     Msgpack(dispatcher.request_stream(node, call))
+}
+
+pub(super) async fn find_image(State(dispatcher): State<Dispatcher>, Msgpack(query): Msgpack<ImageQuery>) -> Msgpack<ImageSearch> {
+    Msgpack(dispatcher.find_image(&query).await)
 }

@@ -29,9 +29,8 @@ pub(crate) fn a_service_is_created_with_progress(setup: &Setup) -> Result<()> {
         WEB_1,
     ];
     let output = setup.docker(1, &args)?;
-    // The test images are in no registry, which causes only a warning.
-    let warning = format!("image {WEB_1} could not be accessed on a registry to record\nits digest.");
-    ensure!(output.stderr.contains(&warning), "{output}");
+    // The test images are in no registry, so the agent pins them to the image of the host.
+    ensure!(output.stderr.is_empty(), "{output}");
     let id = expect_converged(setup, output, 2)?;
     let tasks = cluster.wait_running("web", 2, TIMEOUT)?;
     ensure!(tasks.iter().all(|task| task["ServiceID"] == id), "{tasks:?}");
@@ -58,7 +57,8 @@ pub(crate) fn a_service_is_shown(setup: &Setup) -> Result<()> {
     let service = setup.docker(1, &["service", "inspect", "web"])?.json()?[0].clone();
     let id = text_at(&service, "/ID").context("no id")?;
     ensure!(service["Spec"]["Labels"] == json!({"tier": "front"}), "{service}");
-    ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == WEB_1, "{service}");
+    let image_id = setup.docker(1, &["image", "inspect", "--format", "{{.Id}}", WEB_1])?.ok()?;
+    ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == format!("{WEB_1}@{image_id}"), "{service}");
     // The client requests `insertDefaults`.
     ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] == 10_000_000_000_u64, "{service}");
 

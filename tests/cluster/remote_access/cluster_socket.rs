@@ -48,7 +48,7 @@ pub(super) fn responses_cover_all_nodes(cluster: &Cluster) -> Result<()> {
     let warning = format!("{h1} is left out: node {h1} forbids remote access");
     ensure!(listed.header("warning").is_some_and(|text| text.contains(&warning)) && listed.text().contains(&warning), "{listed:?}");
     sh("$DOCKER ps -f nonsense=1")?.fails_with("nonsense")?;
-    sh(&format!("$DOCKER run {BUSYBOX} true"))?.fails_with("is not supported on the cluster socket")?;
+    sh("$DOCKER plugin ls")?.fails_with("is not supported on the cluster socket")?;
     cluster.host(3).unix_request(&socket(cluster.host(3)), &Request::get("/volumes"))?.expect_error(503, "not a swarm manager")?;
 
     let python = crate::docker_py::ensure_venv("docker-py-cluster", &[crate::docker_py::PACKAGE])?;

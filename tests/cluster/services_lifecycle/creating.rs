@@ -24,12 +24,8 @@ pub(crate) fn local_images(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("local", 3, TIMEOUT)?;
     let run = start.elapsed();
     println!("an image of the host: created after {created:?}, 3 tasks run after {run:?}");
-    let warning = format!(
-        "image {SLEEP} could not be accessed on a registry to record\nits digest. Each node will \
-         access {SLEEP} independently,\npossibly leading to different nodes running \
-         different\nversions of the image.\n"
-    );
-    ensure!(output.stderr.trim() == warning.trim(), "{output}");
+    // The image of the host is pinned, so there is no warning.
+    ensure!(output.stderr.is_empty(), "{output}");
     let id = output.ok()?;
     ensure!(id.len() == 25, "{id}");
     // `--no-resolve-image` causes no warning, and a name without a tag means `latest`.

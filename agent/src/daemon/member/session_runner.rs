@@ -1,10 +1,11 @@
-//! Opens the worker, then maintains the session with a manager and serves the calls for logs and streams.
+//! Opens the worker, then maintains the session with a manager and serves the calls for logs, streams and images.
 
 use super::attachment_client::AttachmentClient;
 use crate::{
     chain,
     daemon::host::HostContext,
     doctor::ManagerChecks,
+    images::ManagerClient,
     logs::LogReader,
     manager_dialer::ManagerDialer,
     metrics::MemberSources,
@@ -73,6 +74,7 @@ impl SessionRunner {
             managers: self.managers.clone(),
         };
         let logs = LogReader { dialer: dialer.clone(), executor: Arc::clone(&self.host.executor), worker: worker.clone() };
+        let _image_sharing = self.host.images.join(ManagerClient { dialer: dialer.clone(), session: self.state.subscribe() });
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,
@@ -104,6 +106,7 @@ impl SessionRunner {
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
+            image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
             managers: self.managers,
             hint_rx: Some(self.hint_rx),
@@ -123,6 +126,7 @@ impl SessionRunner {
             () = hints.run() => {}
             () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}
+            () = self.host.images.remove_old_images(self.host.config.image_gc_threshold) => {}
             () = serve_calls(dialer, stream_calls_rx, self.host.streams_tx) => {}
         }
     }

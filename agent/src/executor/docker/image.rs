@@ -2,12 +2,15 @@
 //!
 //! A tag can move, so it is pulled. A digest is pulled only if the image is missing. A failed or stalled pull never stops a task whose
 //! image is on the host. Concurrent tasks share one pull.
+//!
+//! Other nodes come before the registry for a digest, which names the same image everywhere, and after it for a tag.
 
 use super::super::{ContainerConfig, ExecutorError};
 use super::{
     authenticated_pull,
     client::{Engine, EngineClient, status_of},
 };
+use crate::{chain, images::Images};
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -19,6 +22,7 @@ use std::{
     time::Duration,
 };
 use swarm_metrics::{Counter, Histogram, duration_histogram};
+use swarm_protocol::images::{ImageName, SearchKind};
 use swarm_types::RegistryAuth;
 use tokio::time::Instant;
 
@@ -90,6 +94,7 @@ type PullKey = (String, Option<Arc<RegistryAuth>>);
 pub(super) struct ImagePuller {
     pulls: Mutex<HashMap<PullKey, PullState>>,
     pub(super) metrics: PullMetrics,
+    pub(super) shared: Option<Images>,
 }
 
 /// Counts a shared pull once, and a cancelled pull not at all. Clones share their values.
@@ -123,7 +128,16 @@ impl ImagePuller {
         }
         let engine = client.engine().await?;
         let has_copy = has_copy(client, &engine, &image).await?;
-        if has_copy && (image.contains('@') || config.prefer_offline_image) {
+        let avoids_registry = image.contains('@') || config.prefer_offline_image;
+        if has_copy && avoids_registry {
+            return Ok(None);
+        }
+        let fetch = async || match (&self.shared, ImageName::parse(&image).filter(|_| !has_copy)) {
+            (Some(shared), Some(name)) => shared.ensure(&name, SearchKind::ForTask).await,
+            _ => Ok(false),
+        };
+        let fetched = if avoids_registry { Some(fetch().await) } else { None };
+        if matches!(fetched, Some(Ok(true))) {
             return Ok(None);
         }
         let error = match self.pull(client, &engine, (image.clone(), config.registry_auth.clone()), has_copy).await {
@@ -134,13 +148,23 @@ impl ImagePuller {
             }
             Err(error) => error,
         };
+        let error = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
+            Ok(true) => return Ok(None),
+            Ok(false) if !has_copy && self.shared.is_some() => format!("{error}; no other node offers the image"),
+            Ok(false) => error.to_string(),
+            Err(failure) if failure.is_temporary() => {
+                let what = format!("No such image: {image} (pull failed: {error}); waiting for a manager to search the other nodes");
+                return Err(ExecutorError::Transient { what, source: Some(Box::new(failure)) });
+            }
+            Err(failure) => format!("{error}; {}", chain(&failure)),
+        };
         let task = config.task_id;
         if has_copy {
             tracing::warn!(%task, %image, %error, "image pull failed; using the local copy");
         } else {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }
-        Ok(Some(error.to_string()))
+        Ok(Some(error))
     }
 
     async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {

@@ -26,12 +26,12 @@ use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
 };
-use crate::network::NetworkStatus;
-use crate::task_labels::{LABEL_NODE_ID, LABEL_TASK_ID};
+use crate::task_labels::{LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID};
+use crate::{images::Images, network::NetworkStatus};
 use bollard::{
     Docker,
     errors::Error as BollardError,
-    models::{EventMessage, Mount},
+    models::{ContainerCreateBody, ContainerCreateResponse, EventMessage, Mount},
     query_parameters::{
         CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
         StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
@@ -48,7 +48,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::LogOptions;
+use swarm_protocol::{LogOptions, images::ImageName};
 use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
 use tokio::{
     sync::{Semaphore, broadcast, watch},
@@ -120,6 +120,12 @@ impl DockerExecutor {
         Self { files: Some(files::TaskFiles::new(directory)), ..self }
     }
 
+    /// Lets the executor fetch images from other nodes.
+    pub(crate) fn with_images(mut self, images: Option<Images>) -> Self {
+        self.images.shared = images;
+        self
+    }
+
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
     pub fn watch_networks(&self, applied: watch::Receiver<NetworkStatus>) {
         self.network_status_rx.get_or_init(|| applied);
@@ -164,9 +170,7 @@ impl DockerExecutor {
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
-        let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
-        let created = engine.slow_client(OPERATION_TIMEOUT).create_container(Some(options), body).await;
-        match created {
+        match create_from_image(&engine, config, body).await {
             Ok(created) => {
                 for warning in &created.warnings {
                     tracing::warn!(task = %config.task_id, %warning, "the engine created a container with a warning");
@@ -254,6 +258,10 @@ impl Executor for DockerExecutor {
 
     fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>> {
         Box::pin(self.images.ensure(&self.client, config))
+    }
+
+    fn image_progress(&self, config: &ContainerConfig) -> Option<String> {
+        self.images.shared.as_ref()?.progress(&ImageName::parse(&config.spec.image)?)
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
@@ -397,6 +405,22 @@ impl Executor for DockerExecutor {
             })
             .boxed()
     }
+}
+
+/// Falls back on the agent's tag, under which the engine has an image of another node.
+async fn create_from_image(
+    engine: &Engine,
+    config: &ContainerConfig,
+    mut body: ContainerCreateBody,
+) -> Result<ContainerCreateResponse, BollardError> {
+    let (docker, options) = (engine.slow_client(OPERATION_TIMEOUT), CreateContainerOptionsBuilder::new().name(&config.name).build());
+    let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
+    let created = docker.create_container(Some(options.clone()), body.clone()).await;
+    let Some(name) = ImageName::parse(&config.spec.image).filter(|_| is_missing(&created)) else { return created };
+    let reference = body.image.replace(name.agent_tag()).unwrap_or_default();
+    body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
+    let from_copy = docker.create_container(Some(options), body).await;
+    if is_missing(&from_copy) { created } else { from_copy }
 }
 
 /// The status alone is ambiguous, because a volume of another driver is also a conflict.

@@ -165,6 +165,15 @@ impl Loads {
         }
     }
 
+    /// Adds the load of a standalone container. The amounts come from a node, and may be absurd.
+    pub(crate) fn add_container(&mut self, node: NodeId, container: &swarm_types::standalone::ContainerReservation) {
+        let load = self.nodes.entry(node).or_default();
+        load.staying += 1;
+        load.memory_bytes = load.memory_bytes.saturating_add(container.memory_bytes.max(0));
+        container.ports.iter().for_each(|port| count(&mut load.ports, *port, 1));
+        self.set_unsorted(node);
+    }
+
     /// Runs `query` on the loads as they would be without `task`.
     pub(crate) fn without<T>(&mut self, task: &Task, templates: &Templates, query: impl FnOnce(&Self) -> T) -> T {
         let changed = self.changed;

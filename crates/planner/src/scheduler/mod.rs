@@ -8,6 +8,7 @@ pub(crate) mod loads;
 mod rank;
 pub(crate) mod resources;
 mod spread;
+pub(crate) mod standalone;
 pub(crate) mod swaps;
 
 use crate::{

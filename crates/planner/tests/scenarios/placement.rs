@@ -384,3 +384,19 @@ fn repeated_generic_reservations_add_up() {
     assert_eq!(world.newest("train.1").generic_resources, [gpu("a"), gpu("b")]);
     assert_eq!((world.running("train"), world.step().as_str()), (1, ""));
 }
+
+#[test]
+fn a_standalone_container_counts_tasks_and_other_containers() {
+    use swarm_types::standalone::{ContainerPlacement, ContainerReservation};
+    let world = World::with_nodes(2).service_with("web", 1, reserve_memory(3 * GIB)).settled();
+    let busy = world.newest("web.1").node_id.unwrap();
+    let idle = ["n1", "n2"].map(|name| world.node_id(name)).into_iter().find(|node| *node != busy).unwrap();
+    let memory = |gib| ContainerReservation { memory_bytes: gib * GIB, ports: vec![] };
+    let place = |gib, on_idle: &[i64]| {
+        let candidates = [(busy, vec![]), (idle, on_idle.iter().map(|gib| memory(*gib)).collect())].into();
+        let placement = ContainerPlacement { reservation: memory(gib), candidates, ..ContainerPlacement::default() };
+        swarm_planner::place_container(&world.state, &placement).map_err(|error| error.to_string())
+    };
+    assert_eq!([place(0, &[]), place(0, &[0, 0]), place(6, &[0, 0])], [Ok(idle), Ok(busy), Ok(idle)]);
+    assert_eq!(place(6, &[3]), Err("no suitable node (insufficient resources on 2 nodes)".to_owned()));
+}

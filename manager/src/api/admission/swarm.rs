@@ -85,6 +85,8 @@ impl StatefulSteps for UpdateSwarm {
         // Docker's client drops these fields, because it does not know them.
         spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
+        spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
+        spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         cluster.api.spec = spec;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = Context::now();

@@ -135,7 +135,7 @@ async fn an_agent_of_a_release_without_streams_gets_no_call() {
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     let manager = RemoteManager { node_id: node(100), addr: "10.0.0.100:2377".into() };
-    let call = StreamCall { id: swarm_types::StreamId::from_random([5; 16]), manager };
+    let call = StreamCall { image: None, id: swarm_types::StreamId::from_random([5; 16]), manager };
     assert_eq!(world.dispatcher.request_stream(node(1), call.clone()), CallDelivery::Unsupported);
     assert_eq!(world.dispatcher.request_stream(node(2), call), CallDelivery::NoSession);
 }

@@ -157,6 +157,7 @@ impl Agent {
             tunnel: None,
             has_logs: true,
             remote_access: None,
+            has_images: false,
         };
         agent.send(FromAgent::Hello(Box::new(hello))).await;
         agent

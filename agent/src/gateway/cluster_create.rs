@@ -1,0 +1,252 @@
+//! Creates a container of the cluster socket on the node that fits.
+//!
+//! The nodes report what they have, and the manager's scheduler chooses among those with the container's volumes and paths. The container
+//! is standalone: it stays on its node, and nothing replaces it if the node fails.
+//!
+//! Invariant: a container never gets an empty volume in place of one that a silent node may have.
+
+use super::{
+    Gateway, Target, body,
+    cluster::parameter,
+    container_needs::{ContainerNeeds, HostObject, LABEL_RESERVATION},
+    merge::set_entry,
+    networks::parse_success,
+    node_client::error_of,
+    reply::{Body, relay},
+    status::ApiError,
+    survey::{ClusterSurvey, FETCH_IMAGE_PATH, FetchImage, NodeSurvey, SurveyRequest},
+    target::percent_encoded,
+};
+use crate::{chain, images::ImageError, task_labels::LABEL_IMAGE};
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use swarm_protocol::{
+    images::{ImageName, ImageSource, SearchKind},
+    node_stream::{ContainerLocation, NodeSummary},
+    paths,
+};
+use swarm_types::{NodeId, standalone::ContainerPlacement};
+use tokio::time::Instant;
+
+/// Other containers may fill a node while it fetches the image. After this many fetches, only the nodes with the image are candidates.
+const FETCHES_MAX: usize = 4;
+
+impl Gateway {
+    /// `POST /containers/create`
+    pub(super) async fn create_on_cluster(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+        // A null in a map is a network or a volume without settings, so the body is not normalized.
+        let config = serde_json::from_slice(&body::read(request.into_body()).await?).map(Value::Object);
+        let mut config = config.map_err(|error| body::BodyError::Json(error.to_string()))?;
+        let needs = ContainerNeeds::of(&config)?;
+        let image = config["Image"].as_str().unwrap_or_default().to_owned();
+        let request = SurveyRequest { container_name: requested_name(target), image: image.clone(), objects: needs.objects.clone() };
+        let origin = self.locate_image(&image).await?;
+        let (mut pinned, mut fetched_by) = (None::<ImageName>, BTreeSet::new());
+        loop {
+            let queued_at = Instant::now();
+            let mut lock = self.placement_lock.lock().await;
+            // The requests in the queue do not each wait for the same silent node.
+            let skipped = lock.as_ref().filter(|(ended_at, _)| *ended_at > queued_at).map_or(&[][..], |(_, silent)| silent);
+            let survey = self.survey_cluster(&request, skipped).await?;
+            if skipped.is_empty() {
+                *lock = Some((Instant::now(), survey.silent.iter().map(|node| node.id).collect()));
+            }
+            check_name(&request.container_name, &survey)?;
+            let report_of = |id| survey.nodes.iter().find(|(node, _)| node.id == id);
+            let origin_id = origin.as_ref().and_then(|(_, source)| report_of(source.node)?.1.image_id.as_ref());
+            let has_image = |report: &NodeSurvey| report.image_id.is_some() && (origin.is_none() || report.image_id.as_ref() == origin_id);
+            let can_fetch = origin.is_some() && fetched_by.len() < FETCHES_MAX;
+            let mut placement = placement_of(&needs, &survey, |node, report| can_fetch || has_image(report) || fetched_by.contains(&node))
+                .ok_or_else(|| no_candidate(&needs, &survey, &image))?;
+            placement.platform = origin.as_ref().map(|(_, source)| source.copy.platform.clone());
+            let chosen = self.choose_node(placement, &needs, &survey).await.map_err(|error| match origin {
+                None if error.status == StatusCode::CONFLICT => {
+                    ApiError::new(error.status, format!("{}; {}", error.message, image_location(&survey, &image)))
+                }
+                _ => error,
+            })?;
+            let (node, report) = report_of(chosen).expect("the manager chooses a candidate");
+            if let Some(origin) = origin.as_ref().filter(|_| !has_image(report) && !fetched_by.contains(&chosen)) {
+                drop(lock);
+                pinned = Some(self.send_image(origin, pinned, node).await?);
+                fetched_by.insert(chosen);
+                continue;
+            }
+            if let Some(pinned) = pinned.filter(|_| !has_image(report)) {
+                config["Image"] = pinned.agent_tag().into();
+                set_entry(&mut config, "Labels", LABEL_IMAGE, &image);
+            }
+            set_entry(&mut config, "Labels", LABEL_RESERVATION, &json!(needs.reservation).to_string());
+            self.place_volumes(node, report, &survey).await?;
+            return self.create_on_node(node, request.container_name, &config, target).await;
+        }
+    }
+
+    /// Chooses the node. Prefers this host for a path that not all nodes have, because the client means its own files.
+    async fn choose_node(
+        &self,
+        mut placement: ContainerPlacement,
+        needs: &ContainerNeeds,
+        survey: &ClusterSurvey,
+    ) -> Result<NodeId, ApiError> {
+        let place =
+            async |placement: &ContainerPlacement| self.nodes.call_manager::<NodeId>(paths::INTERNAL_PLACE_CONTAINER, placement).await;
+        let mut chosen = place(&placement).await.map_err(|error| {
+            ApiError::new(
+                error.status,
+                locations(needs, survey).into_iter().fold(error.message, |message, text| format!("{message}; {text}")),
+            )
+        })?;
+        let is_local_volume =
+            |object: &&HostObject| survey.nodes.iter().filter(|(_, report)| report.local_volumes.contains(object)).count() > 1;
+        if let Some(volume) = needs.objects.iter().find(is_local_volume) {
+            placement.candidates.remove(&chosen);
+            if place(&placement).await.is_ok() {
+                let message = format!("{volume} is on the nodes {}; choose one with a constraint", holders(survey, volume).join(", "));
+                return Err(ApiError::new(StatusCode::CONFLICT, message));
+            }
+        } else if needs
+            .objects
+            .iter()
+            .any(|object| matches!(object, HostObject::Path(_)) && holders(survey, object).len() < survey.nodes.len())
+        {
+            placement.candidates.retain(|node, _| self.is_this_node(*node));
+            chosen = place(&placement).await.unwrap_or(chosen);
+        }
+        Ok(chosen)
+    }
+
+    /// Returns `None` if the image cannot move: sharing is off, the client gave an id, or this host lacks the image of a registry.
+    async fn locate_image(&self, image: &str) -> Result<Option<(ImageName, ImageSource)>, ApiError> {
+        let (Some(images), Some(name)) = (&self.images, ImageName::parse(image)) else { return Ok(None) };
+        let failure = |error| image_failure(&name, &error);
+        let located = images.locate(&name, SearchKind::ForClient).await.map_err(failure)?;
+        let is_foreign = located.as_ref().is_some_and(|(_, source)| !self.is_this_node(source.node));
+        // Another node must not decide what the name of a registry's image stands for.
+        if !is_foreign || !(name.has_registry() || self.is_in_registry(&name, &HeaderMap::new()).await) {
+            return Ok(located);
+        }
+        if images.locate_here(&name).await.map_err(failure)?.is_none() {
+            // Compose has found the image in the cluster, and does not pull it. After a failure this host still lacks the image.
+            let pull = Target::unversioned("/images/create").with_query(format!("?fromImage={}", percent_encoded(&name.to_string())));
+            self.fetch_from_engine(Method::POST, &pull, Bytes::new()).await?;
+        }
+        Ok(images.locate_here(&name).await.map_err(failure)?.map(|own| (name.clone(), own)))
+    }
+
+    /// Rejects a new name of a container that another node has.
+    pub(super) async fn check_new_name(&self, target: &Target) -> Result<(), ApiError> {
+        let request = SurveyRequest { container_name: requested_name(target), ..SurveyRequest::default() };
+        check_name(&request.container_name, &self.survey_cluster(&request, &[]).await?)
+    }
+
+    /// Makes `node` fetch the image, and returns its pinned name.
+    async fn send_image(
+        &self,
+        (name, source): &(ImageName, ImageSource),
+        pinned: Option<ImageName>,
+        node: &NodeSummary,
+    ) -> Result<ImageName, ApiError> {
+        let images = self.images.as_ref().expect("the image was located");
+        let pinned = match pinned {
+            Some(pinned) => pinned,
+            None => images.pin(source.node, name).await.map_err(|error| image_failure(name, &error))?,
+        };
+        let request = json!(FetchImage { name: pinned.clone() }).to_string();
+        let response = self.fetch_from_node(node, Method::POST, &Target::unversioned(FETCH_IMAGE_PATH), request.into()).await?;
+        if response.status.is_success() {
+            return Ok(pinned);
+        }
+        let message = format!("node {} could not fetch {name}: {}", node.hostname, error_of(&response).message);
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+    }
+
+    async fn create_on_node(
+        &self,
+        node: &NodeSummary,
+        container_name: String,
+        config: &Value,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
+        let mut container = ContainerLocation { node: node.id, container_id: String::new(), container_name, task: None };
+        let image = config["Labels"].get(LABEL_IMAGE).unwrap_or(&config["Image"]).as_str().unwrap_or_default().to_owned();
+        self.record_access(&container, Some("create"), [("image".to_owned(), image)].into()).await?;
+        let response = self.fetch_from_node(node, Method::POST, target, config.to_string().into()).await?;
+        if let Some(id) = parse_success::<Value>(&response).as_ref().and_then(|created| created["Id"].as_str()) {
+            id.clone_into(&mut container.container_id);
+            self.nodes.remember_created(container);
+        }
+        Ok(relay(response))
+    }
+}
+
+fn requested_name(target: &Target) -> String {
+    parameter(target, "name").unwrap_or_default().trim_start_matches('/').to_owned()
+}
+
+/// The text is Docker's, because clients match it.
+fn check_name(name: &str, survey: &ClusterSurvey) -> Result<(), ApiError> {
+    let Some((node, id)) = survey.nodes.iter().find_map(|(node, report)| Some((node, report.name_holder.as_ref()?))) else { return Ok(()) };
+    let message = format!(
+        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\" on node {}. You have to remove (or rename) that \
+         container to be able to reuse that name.",
+        node.hostname
+    );
+    Err(ApiError::new(StatusCode::CONFLICT, message))
+}
+
+/// The candidates have every object that exists on some node. Returns `None` if there is none.
+fn placement_of(
+    needs: &ContainerNeeds,
+    survey: &ClusterSurvey,
+    can_have_image: impl Fn(NodeId, &NodeSurvey) -> bool,
+) -> Option<ContainerPlacement> {
+    let (existing, unknown): (BTreeSet<&HostObject>, _) = needs.objects.iter().partition(|object| !holders(survey, object).is_empty());
+    let has_objects = |report: &NodeSurvey| existing.iter().all(|object| report.objects.contains(object));
+    let candidates = survey.nodes.iter().filter(|(node, report)| has_objects(report) && can_have_image(node.id, report));
+    let data = unknown.into_iter().find(|object| object.holds_data());
+    Some(ContainerPlacement {
+        constraints: needs.constraints.clone(),
+        platform: None,
+        reservation: needs.reservation.clone(),
+        candidates: candidates.map(|(node, report)| (node.id, report.containers.clone())).collect(),
+        unsearched: survey.silent.iter().filter_map(|node| Some((node.id, data?.to_string()))).collect(),
+    })
+    .filter(|placement| !placement.candidates.is_empty())
+}
+
+/// A 404 makes the client pull the image.
+fn no_candidate(needs: &ContainerNeeds, survey: &ClusterSurvey, image: &str) -> ApiError {
+    if survey.nodes.is_empty() {
+        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no node responds and allows remote access");
+    }
+    if survey.nodes.iter().all(|(_, report)| report.image_id.is_none()) {
+        return ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"));
+    }
+    let mut texts = locations(needs, survey);
+    texts.push(image_location(survey, image));
+    ApiError::new(StatusCode::CONFLICT, format!("no node has all that the container needs: {}", texts.join("; ")))
+}
+
+fn image_location(survey: &ClusterSurvey, image: &str) -> String {
+    let nodes = survey.nodes.iter().filter(|(_, report)| report.image_id.is_some()).map(|(node, _)| node.hostname.as_str());
+    format!("image {image} is on {}", nodes.collect::<Vec<_>>().join(", "))
+}
+
+/// Says where the objects are that exclude a node.
+fn locations(needs: &ContainerNeeds, survey: &ClusterSurvey) -> Vec<String> {
+    let located = needs.objects.iter().map(|object| (object, holders(survey, object)));
+    let located = located.filter(|(_, nodes)| (1..survey.nodes.len()).contains(&nodes.len()));
+    located.map(|(object, nodes)| format!("{object} is on {}", nodes.join(", "))).collect()
+}
+
+fn holders<'a>(survey: &'a ClusterSurvey, object: &HostObject) -> Vec<&'a str> {
+    survey.nodes.iter().filter(|(_, report)| report.objects.contains(object)).map(|(node, _)| node.hostname.as_str()).collect()
+}
+
+fn image_failure(name: &ImageName, error: &ImageError) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("could not look for the image {name}: {}", chain(error)))
+}

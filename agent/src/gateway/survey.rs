@@ -1,0 +1,183 @@
+//! Reports to the cluster socket what a node has that matters for a new container, and asks all nodes for that report.
+
+use super::{
+    Gateway, Target,
+    backing::is_backing_network,
+    body,
+    cluster::NODE_TIMEOUT,
+    container_needs::{HostObject, LABEL_RESERVATION},
+    networks::parse_success,
+    node_client::error_of,
+    remote::CONCURRENT_NODES_MAX,
+    reply::{self, Body},
+    status::ApiError,
+    task_containers::is_task,
+    volume_placeholder::{placeholder_name, requested_volume},
+};
+use crate::{backend::Endpoint, chain};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use swarm_protocol::{
+    images::{ImageName, SearchKind},
+    node_stream::NodeSummary,
+};
+use swarm_types::{NodeId, standalone::ContainerReservation};
+
+/// These paths exist only on a stream from a manager.
+pub(super) const SURVEY_PATH: &str = "/swarm/survey";
+pub(super) const FETCH_IMAGE_PATH: &str = "/swarm/fetch-image";
+
+/// An empty name or image matches nothing.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SurveyRequest {
+    pub(super) container_name: String,
+    pub(super) image: String,
+    pub(super) objects: BTreeSet<HostObject>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeSurvey {
+    /// The id of the container that has the name.
+    pub(super) name_holder: Option<String>,
+    pub(super) image_id: Option<String>,
+    /// Those of the request that the node has.
+    pub(super) objects: BTreeSet<HostObject>,
+    /// Those volumes among them whose data is on this node, and not on a file server.
+    pub(super) local_volumes: BTreeSet<HostObject>,
+    /// The create requests of the volumes for which the node has a placeholder, by name.
+    pub(super) unplaced_volumes: BTreeMap<String, Value>,
+    /// The standalone containers that run or are about to start, except the one that the new container replaces.
+    pub(super) containers: Vec<ContainerReservation>,
+}
+
+/// Omits the nodes that forbid remote access.
+#[derive(Default)]
+pub(super) struct ClusterSurvey {
+    pub(super) nodes: Vec<(NodeSummary, NodeSurvey)>,
+    pub(super) silent: Vec<NodeSummary>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FetchImage {
+    pub(super) name: ImageName,
+}
+
+impl Gateway {
+    /// The `skipped` nodes count as silent.
+    pub(super) async fn survey_cluster(&self, request: &SurveyRequest, skipped: &[NodeId]) -> Result<ClusterSurvey, ApiError> {
+        let target = &Target::unversioned(SURVEY_PATH);
+        let ask = |node: NodeSummary| async move {
+            let response = self.fetch_from_node(&node, Method::POST, target, json!(request).to_string().into());
+            let time_limit = if skipped.contains(&node.id) { Duration::ZERO } else { NODE_TIMEOUT };
+            (tokio::time::timeout(time_limit, response).await, node)
+        };
+        let (nodes, _) = self.select_nodes(target).await?;
+        let (mut responses, mut survey) = (stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX), ClusterSurvey::default());
+        while let Some((response, node)) = responses.next().await {
+            match response.map(|response| response.and_then(|response| parse_success(&response).ok_or_else(|| error_of(&response)))) {
+                Ok(Ok(report)) => survey.nodes.push((node, report)),
+                Ok(Err(error)) if matches!(error.status, StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED) => {}
+                _ => survey.silent.push(node),
+            }
+        }
+        Ok(survey)
+    }
+
+    /// `POST` to [`SURVEY_PATH`]
+    pub(super) async fn survey_node(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let SurveyRequest { container_name, image, objects } = body::read_json(request.into_body()).await?;
+        let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
+        let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
+        for container in listed.as_array().into_iter().flatten() {
+            if container["Names"].as_array().is_some_and(|names| names.contains(&name)) {
+                survey.name_holder = container["Id"].as_str().map(str::to_owned);
+            }
+            // The engine creates a missing directory only when the container starts.
+            let sources = container["Mounts"].as_array().into_iter().flatten().filter_map(|mount| mount["Source"].as_str());
+            survey.objects.extend(sources.map(|path| HostObject::Path(path.to_owned())).filter(|path| objects.contains(path)));
+            match HostObject::compose_replica(&container["Labels"]).filter(|replica| objects.contains(replica)) {
+                Some(replica) => drop(survey.objects.insert(replica)),
+                None if is_task(container) || container["State"] == "exited" || container["State"] == "dead" => {}
+                None => survey.containers.push(reservation_of(container)),
+            }
+        }
+        if !image.is_empty() {
+            let image = self.inspect_object(&Target::unversioned(format!("/images/{image}/json"))).await?;
+            survey.image_id = image.and_then(|image| image["Id"].as_str().map(str::to_owned));
+        }
+        for object in objects {
+            if let HostObject::Volume(name) = &object
+                && let Some(placeholder) = self.inspect_object(&Target::unversioned(format!("/volumes/{}", placeholder_name(name)))).await?
+            {
+                survey.unplaced_volumes.extend(requested_volume(&placeholder).map(|request| (name.clone(), request)));
+            }
+            if let HostObject::Volume(name) = &object
+                && let Some(volume) = self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
+            {
+                let is_local =
+                    volume["Driver"] == "local" && !["nfs", "nfs4", "cifs"].iter().any(|kind| volume["Options"]["type"] == *kind);
+                survey.local_volumes.extend(is_local.then(|| object.clone()));
+                survey.objects.insert(object);
+            } else if self.has_object(&object).await? {
+                survey.objects.insert(object);
+            }
+        }
+        Ok(reply::json(StatusCode::OK, &survey))
+    }
+
+    /// `POST` to [`FETCH_IMAGE_PATH`]
+    pub(super) async fn fetch_image(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let FetchImage { name } = body::read_json(request.into_body()).await?;
+        let images = self.images.as_ref().ok_or_else(|| ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images"))?;
+        match images.ensure(&name, SearchKind::Pinned).await {
+            Ok(true) => Ok(reply::ok()),
+            Ok(false) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no reachable node has the image")),
+            Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),
+        }
+    }
+
+    async fn has_object(&self, object: &HostObject) -> Result<bool, ApiError> {
+        let inspect = async |path| self.inspect_object(&Target::unversioned(path)).await;
+        // A short name may be the prefix of an unrelated id.
+        let is_named = |found: &Value, name: &str| {
+            found["Name"].as_str().is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/')) || name.len() >= 12
+        };
+        Ok(match object {
+            HostObject::Container(name) => inspect(format!("/containers/{name}/json")).await?.is_some_and(|found| is_named(&found, name)),
+            HostObject::Network(name) => {
+                inspect(format!("/networks/{name}")).await?.is_some_and(|found| is_named(&found, name) && !is_backing_network(&found))
+            }
+            HostObject::Path(path) => {
+                matches!(self.engine.endpoint(), Endpoint::Unix(_)) && tokio::fs::symlink_metadata(path).await.is_ok()
+            }
+            // The caller looks for these.
+            HostObject::Volume(_) | HostObject::ComposeReplica(_) => false,
+        })
+    }
+
+    /// Returns `None` for an unknown or invalid name.
+    async fn inspect_object(&self, target: &Target) -> Result<Option<Value>, ApiError> {
+        let response = self.fetch_from_engine(Method::GET, target, Bytes::new()).await?;
+        if response.status.is_server_error() { Err(error_of(&response)) } else { Ok(parse_success(&response)) }
+    }
+}
+
+fn reservation_of(container: &Value) -> ContainerReservation {
+    let label = container["Labels"][LABEL_RESERVATION].as_str().unwrap_or_default();
+    let mut reservation: ContainerReservation = serde_json::from_str(label).unwrap_or_default();
+    let published = container["Ports"].as_array().into_iter().flatten();
+    reservation
+        .ports
+        .extend(published.filter_map(|port| Some((port["Type"].as_str()?.parse().ok()?, port["PublicPort"].as_u64()?.try_into().ok()?))));
+    reservation
+}

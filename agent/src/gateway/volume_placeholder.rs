@@ -1,0 +1,28 @@
+//! A *placeholder* stands for a volume of the cluster socket that has no node yet.
+//!
+//! Compose creates a volume before the container whose constraints decide its node. Until then the manager's host has an empty volume
+//! with another name, whose label holds the request.
+
+use serde_json::Value;
+
+pub(super) const LABEL_REQUEST: &str = "com.docker.swarm.unplaced-volume";
+
+pub(super) fn placeholder_name(name: &str) -> String {
+    format!("unplaced.{name}")
+}
+
+/// Returns the request that a placeholder holds.
+pub(super) fn requested_volume(volume: &Value) -> Option<Value> {
+    let request: Value = serde_json::from_str(volume["Labels"][LABEL_REQUEST].as_str()?).ok()?;
+    (volume["Name"] == placeholder_name(request["Name"].as_str()?)).then_some(request)
+}
+
+/// Leaves other volumes unchanged.
+pub(super) fn show_as_requested(volume: &mut Value) {
+    let Some(request) = requested_volume(volume) else { return };
+    let driver = request["Driver"].as_str().filter(|driver| !driver.is_empty()).unwrap_or("local");
+    for (field, value) in [("Name", &request["Name"]), ("Labels", &request["Labels"]), ("Options", &request["DriverOpts"])] {
+        volume[field] = value.clone();
+    }
+    (volume["Driver"], volume["Mountpoint"]) = (driver.into(), "".into());
+}

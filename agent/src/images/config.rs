@@ -1,0 +1,70 @@
+//! The config of an image. Its digest is the only name of an image that all engines share.
+
+use super::ImageError;
+use serde::{Deserialize, de::Error as _};
+use sha2::{Digest as _, Sha256};
+use swarm_protocol::images::{ImageManifest, ImageName};
+
+/// Far above the 125 layers that overlayfs mounts.
+const LAYERS_MAX: usize = 1000;
+
+#[derive(Debug, Clone)]
+pub(super) struct ImageConfig {
+    pub(super) text: String,
+    pub(super) digest: String,
+    /// From the bottom up.
+    pub(super) layers: Vec<Layer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Layer {
+    /// The digest of the plain archive.
+    pub(super) diff_id: String,
+    pub(super) size: u64,
+}
+
+impl ImageConfig {
+    pub(super) fn parse(ImageManifest { config, layer_sizes }: ImageManifest) -> Result<Self, ImageError> {
+        let diff_ids = diff_ids(&config)?;
+        if diff_ids.len() != layer_sizes.len() {
+            return Err(serde_json::Error::custom("the numbers of layers differ").into());
+        }
+        let layers = diff_ids.into_iter().zip(layer_sizes).map(|(diff_id, size)| Layer { diff_id, size }).collect();
+        Ok(Self { digest: digest_of(config.as_bytes()), text: config, layers })
+    }
+
+    pub(super) fn pinned_name(&self, name: &ImageName) -> ImageName {
+        ImageName::parse(&format!("{}@{}", name.repository(), self.digest)).expect("a repository and a digest are a name")
+    }
+}
+
+/// Rejects malformed digests, because they become file names.
+pub(super) fn diff_ids(config: &str) -> Result<Vec<String>, serde_json::Error> {
+    #[derive(Deserialize)]
+    struct Config {
+        rootfs: RootFs,
+    }
+    #[derive(Deserialize)]
+    struct RootFs {
+        diff_ids: Option<Vec<String>>,
+    }
+    let diff_ids = serde_json::from_str::<Config>(config)?.rootfs.diff_ids.unwrap_or_default();
+    let is_digest =
+        |text: &String| text.strip_prefix("sha256:").is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    if diff_ids.len() > LAYERS_MAX || !diff_ids.iter().all(is_digest) {
+        return Err(serde_json::Error::custom("the list of layers is malformed"));
+    }
+    Ok(diff_ids)
+}
+
+pub(super) fn digest_of(bytes: &[u8]) -> String {
+    format_digest(Sha256::new_with_prefix(bytes))
+}
+
+pub(super) fn format_digest(hasher: Sha256) -> String {
+    hasher.finalize().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+}
+
+pub(super) fn hex_of(digest: &str) -> &str {
+    digest.trim_start_matches("sha256:")
+}

@@ -1,0 +1,290 @@
+//! Fetches an image from the nodes that have it, and loads it into the engine.
+
+use super::{
+    ImageError, Images,
+    archive::{missing_layers, write_archive},
+    config::{ImageConfig, Layer, hex_of},
+    engine::EngineImage,
+    spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
+};
+use crate::chain;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    io,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::Duration,
+};
+use swarm_protocol::images::{FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::{StreamReader, SyncIoBridge};
+
+/// Each layer comes from another source, if there are enough.
+const CONCURRENT_LAYERS_MAX: usize = 4;
+/// The attempts for one part outlast the election of a manager and the restart of an agent.
+const FAILURES_MAX: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// A node that only claims to have an image must not delay its pull for long. An honest source has the config ready for a later attempt.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest wait for busy sources, or for the node that pulls the image.
+const WAIT_MAX: Duration = Duration::from_secs(900);
+
+/// The transfers that at least one caller waits for.
+#[derive(Default)]
+pub(super) struct IncomingImages(Mutex<HashMap<ImageName, Weak<Transfer>>>);
+
+#[derive(Default)]
+struct Transfer {
+    /// The other callers find the image when the holder is done. If it gives up, the next one continues with its layers.
+    turn: tokio::sync::Mutex<()>,
+    state: Mutex<TransferState>,
+}
+
+#[derive(Default)]
+struct TransferState {
+    puller: Option<String>,
+    /// The layers to receive, with the bytes received and their source.
+    progress: BTreeMap<Layer, (u64, String)>,
+    /// The layers with the right digest, by diff id.
+    files: BTreeMap<String, LayerFile>,
+}
+
+impl Transfer {
+    fn state(&self) -> MutexGuard<'_, TransferState> {
+        self.state.lock().expect("the lock is not poisoned")
+    }
+}
+
+impl Images {
+    /// Puts the image under the agent's tag into the engine. Returns false if no node has it, or this node has to pull it. Dropping the
+    /// future cancels the transfer, unless another caller waits for it.
+    pub(crate) async fn ensure(&self, name: &ImageName, kind: SearchKind) -> Result<bool, ImageError> {
+        let transfer = {
+            let mut transfers = self.incoming.0.lock().expect("the lock is not poisoned");
+            transfers.retain(|_, transfer| transfer.strong_count() > 0);
+            let transfer = transfers.get(name).and_then(Weak::upgrade).unwrap_or_default();
+            transfers.insert(name.clone(), Arc::downgrade(&transfer));
+            transfer
+        };
+        let _turn = transfer.turn.lock().await;
+        let has_copy = self.tag_if_present(name).await?;
+        if has_copy && name.digest().is_some() {
+            return Ok(true);
+        }
+        // The copy of a tag serves while the node that built the image is away.
+        let search = match self.find_sources(name, kind, &transfer).await {
+            Ok(search) if search.sources.first().is_some_and(|first| first.copy.has_name || !has_copy) => search,
+            Err(error) if !has_copy => return Err(error),
+            _ => return Ok(has_copy),
+        };
+        let fetched = self.fetch(name, search, &transfer).await;
+        transfer.state().progress.clear();
+        fetched.map(|()| true)
+    }
+
+    /// Describes the transfer of the image for a task's status.
+    pub(crate) fn progress(&self, name: &ImageName) -> Option<String> {
+        let transfer = self.incoming.0.lock().expect("the lock is not poisoned").get(name)?.upgrade()?;
+        let (state, image) = (transfer.state(), name.repository());
+        if let Some(puller) = &state.puller {
+            return Some(format!("waiting for {puller} to pull {image}"));
+        }
+        let sources = Vec::from_iter(BTreeSet::from_iter(
+            state.progress.values().map(|(_, source)| source.as_str()).filter(|source| !source.is_empty()),
+        ));
+        let received = megabytes(state.progress.values().map(|(received, _)| *received));
+        let total = megabytes(state.progress.keys().map(|layer| layer.size));
+        (!sources.is_empty()).then(|| format!("fetching {image} from {}: {received} of {total} MB", sources.join(", ")))
+    }
+
+    /// Returns whether the engine has the image under the agent's tag afterwards.
+    async fn tag_if_present(&self, name: &ImageName) -> Result<bool, ImageError> {
+        let tag = name.agent_tag();
+        let Some(image) = self.find_image(&ImageQuery { name: name.clone(), accepts_registry_digest: false }).await? else {
+            return Ok(false);
+        };
+        if !image.tags().any(|present| *present == tag) {
+            self.engine.tag(&image.id, &tag).await?;
+        }
+        Ok(true)
+    }
+
+    async fn find_sources(&self, name: &ImageName, kind: SearchKind, transfer: &Transfer) -> Result<FindImageResponse, ImageError> {
+        let deadline = Instant::now() + WAIT_MAX;
+        loop {
+            let search = self.managers()?.find(name, kind).await;
+            let puller = search.as_ref().ok().and_then(|search| search.puller.clone()).filter(|_| Instant::now() < deadline);
+            transfer.state().puller.clone_from(&puller);
+            if puller.is_none() {
+                return search;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn fetch(&self, name: &ImageName, search: FindImageResponse, transfer: &Transfer) -> Result<(), ImageError> {
+        let FindImageResponse { mut sources, accepts_registry_digest, .. } = search;
+        if name.digest().is_none() {
+            sources.truncate(1);
+        }
+        let kind = if accepts_registry_digest { SearchKind::ForTask } else { SearchKind::Pinned };
+        let config = self.with_retries(name, kind, sources.clone(), 0, |source, _| async move {
+            let config = timeout(CONFIG_TIMEOUT, self.fetch_config(source.node, name)).await.map_err(|_| ImageError::Broken)??;
+            match name.digest() {
+                Some(digest) if digest != config.digest && !accepts_registry_digest => Err(ImageError::Digest(digest.to_owned())),
+                _ => Ok(config),
+            }
+        });
+        let config = config.await?;
+        let pinned = config.pinned_name(name);
+        if !self.tag_if_present(&pinned).await? {
+            let source_name = if name.digest().is_some() { name } else { &pinned };
+            let (is_containerd, present) = (self.engine.store().await?.is_containerd, self.engine.inspect_all().await?);
+            let missing = missing_layers(&config, &present, is_containerd);
+            self.receive_layers(source_name, kind, &sources, &missing, &present, transfer).await?;
+            if let Err(error) = self.load(&config, name, transfer).await {
+                if config.layers.iter().all(|layer| missing.contains(layer)) {
+                    return Err(error);
+                }
+                // A prune may have removed the omitted layers.
+                tracing::info!(image = %name, error = %chain(&error), "could not load an image; fetching all of its layers");
+                self.receive_layers(source_name, kind, &sources, &config.layers.iter().cloned().collect(), &[], transfer).await?;
+                self.load(&config, name, transfer).await?;
+            }
+        }
+        if *name != pinned {
+            self.engine.tag(&pinned.agent_tag(), &name.agent_tag()).await?;
+        }
+        Ok(())
+    }
+
+    async fn receive_layers(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+        sources: &[ImageSource],
+        layers: &BTreeSet<Layer>,
+        present: &[EngineImage],
+        transfer: &Transfer,
+    ) -> Result<(), ImageError> {
+        let mut remote = Vec::new();
+        for layer in layers {
+            if transfer.state().files.contains_key(&layer.diff_id) {
+                continue;
+            }
+            match self.copy_own_layer(layer, present).await {
+                Some(file) => drop(transfer.state().files.insert(layer.diff_id.clone(), file)),
+                None => remote.push(layer.clone()),
+            }
+        }
+        transfer.state().progress = remote.iter().map(|layer| (layer.clone(), Default::default())).collect();
+        let bytes = remote.iter().map(|layer| layer.size).fold(0, u64::saturating_add);
+        let layer_count = remote.len();
+        let transfers = stream::iter(remote.into_iter().enumerate()).map(|(index, layer)| async move {
+            let layer = &layer;
+            let receive = |source, forces_export| self.receive_layer(name, source, layer, forces_export, transfer);
+            self.with_retries(name, kind, sources.to_vec(), index, receive).await
+        });
+        transfers.buffer_unordered(CONCURRENT_LAYERS_MAX).try_collect::<()>().await?;
+        let sources = BTreeSet::from_iter(transfer.state().progress.values().map(|(_, source)| source.clone()));
+        tracing::info!(image = %name, layers = layer_count, bytes, sources = Vec::from_iter(sources).join(","), "fetched an image from other nodes");
+        Ok(())
+    }
+
+    /// The containerd store may have the layer only in compressed form, which it does not reuse for a load.
+    async fn copy_own_layer(&self, layer: &Layer, present: &[EngineImage]) -> Option<LayerFile> {
+        let image = present.iter().find(|image| !image.descriptor.is_null() && image.diff_ids().any(|diff_id| diff_id == layer.diff_id))?;
+        let export = self.export(&image.id).await.inspect_err(|error| tracing::debug!(error = %chain(error), "could not save an image"));
+        export.ok()?.layers.get(&layer.diff_id).filter(|file| file.layer == *layer).cloned()
+    }
+
+    /// Tries the sources in turn from `first` on, and looks for new ones after each failure. The flag tells that a digest was wrong.
+    async fn with_retries<T, F: Future<Output = Result<T, ImageError>>>(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+        mut sources: Vec<ImageSource>,
+        first: usize,
+        attempt: impl Fn(ImageSource, bool) -> F,
+    ) -> Result<T, ImageError> {
+        let (deadline, mut index, mut failures, mut was_damaged) = (Instant::now() + WAIT_MAX, first, 0, false);
+        loop {
+            let source = sources[index % sources.len()].clone();
+            let (node, hostname) = (source.node, source.hostname.clone());
+            let error = match attempt(source, was_damaged).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            tracing::info!(image = %name, source = hostname, error = %chain(&error), "could not fetch a part of an image");
+            was_damaged |= matches!(error, ImageError::Digest(_));
+            failures += u32::from(!matches!(error, ImageError::Busy) || Instant::now() > deadline);
+            if failures >= FAILURES_MAX || matches!(error, ImageError::Io(_)) {
+                return Err(ImageError::Fetch { hostname, source: Box::new(error) });
+            }
+            sleep(RETRY_DELAY).await;
+            // Another source of a tag may have another image.
+            if name.digest().is_some()
+                && let Ok(search) = self.managers()?.find(name, kind).await
+                && !search.sources.is_empty()
+            {
+                sources = search.sources;
+            }
+            index = sources.iter().position(|source| source.node == node).map_or(index, |failed| failed + 1);
+        }
+    }
+
+    async fn receive_layer(
+        &self,
+        name: &ImageName,
+        source: ImageSource,
+        layer: &Layer,
+        forces_export: bool,
+        transfer: &Transfer,
+    ) -> Result<(), ImageError> {
+        transfer.state().progress.insert(layer.clone(), (0, source.hostname));
+        let mut reader =
+            self.managers()?.fetch(source.node, name, ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export }).await?;
+        let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let content = SyncIoBridge::new(StreamReader::new(ReceiverStream::new(chunks_rx).map(io::Result::Ok)));
+        let (spool_dir, mut received) = (self.spool_dir.clone(), 0);
+        let file = blocking(move || LayerFile::create(&spool_dir, content));
+        while let Some(chunk) = reader.next().await? {
+            received += chunk.len() as u64;
+            transfer.state().progress.entry(layer.clone()).or_default().0 = received;
+            // The result of the writer or the digest tells the reason.
+            if chunks_tx.send(chunk).await.is_err() || received > layer.size {
+                break;
+            }
+        }
+        drop(chunks_tx);
+        let file = file.await?;
+        if file.layer != *layer {
+            return Err(ImageError::Digest(layer.diff_id.clone()));
+        }
+        transfer.state().files.insert(layer.diff_id.clone(), file);
+        Ok(())
+    }
+
+    /// Loads under a temporary tag, because the containerd store tags an image even if it cannot unpack it.
+    async fn load(&self, config: &ImageConfig, name: &ImageName, transfer: &Transfer) -> Result<(), ImageError> {
+        let temporary = format!("{}:loading-{}", name.repository(), hex_of(&config.digest));
+        let (files, archived, reference) = (transfer.state().files.values().cloned().collect(), config.clone(), temporary.clone());
+        let (archive_tx, archive_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let written = write_chunks(archive_tx, move |output| write_archive(output, &archived, &reference, files));
+        let (loaded, written) = tokio::join!(self.engine.load(archive_rx), written);
+        let tagged = match loaded.and(written.map_err(ImageError::from)) {
+            Ok(()) => self.engine.tag(&temporary, &config.pinned_name(name).agent_tag()).await,
+            failed => failed,
+        };
+        let removed = self.engine.remove(&temporary).await;
+        tagged.and(removed)
+    }
+}
+
+fn megabytes(sizes: impl Iterator<Item = u64>) -> u64 {
+    sizes.fold(0, u64::saturating_add).div_ceil(1_000_000)
+}

@@ -1,0 +1,100 @@
+//! Removes old images while the engine's disk is fuller than the operator allows.
+
+use super::{ImageError, Images, engine::EngineImage, spool::DiskUsage};
+use crate::chain;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
+use swarm_protocol::images::ImageName;
+use swarm_types::Timestamp;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// An image that the operator has built or tagged within this time may be about to be deployed.
+const NEW_IMAGE_GRACE: Duration = Duration::from_secs(3600);
+
+impl Images {
+    /// Runs forever. Zero removes nothing.
+    pub(crate) async fn remove_old_images(&self, threshold_percent: u8) {
+        if threshold_percent == 0 {
+            return std::future::pending().await;
+        }
+        loop {
+            match self.free_disk(threshold_percent.into()).await {
+                Err(error) if error.is_temporary() => tracing::debug!(error = %chain(&error), "could not look for old images"),
+                Err(error) => tracing::warn!(error = %chain(&error), "could not look for old images"),
+                Ok(()) => {}
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn free_disk(&self, threshold_percent: u64) -> Result<(), ImageError> {
+        let root = self.engine.store().await?.root.ok_or_else(|| std::io::Error::other("the engine's disk is on another host"))?;
+        let is_full = || DiskUsage::of(&root).map(|disk| disk.percent >= threshold_percent);
+        if !is_full()? {
+            return Ok(());
+        }
+        // The list precedes the question, so a task that causes a listed image is in the manager's state.
+        let images = self.engine.inspect_all().await?;
+        let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
+        let in_use = self.engine.image_ids_of_containers().await?;
+        for image in removable(images, &needed, &in_use, Timestamp::from_system(SystemTime::now())) {
+            if !is_full()? {
+                break;
+            }
+            let references: Vec<_> = image.references().collect();
+            let mut removed = Ok(());
+            for reference in references.iter().copied().chain([&image.id]) {
+                removed = removed.and(self.engine.remove(reference).await);
+            }
+            match removed {
+                Ok(()) => tracing::info!(id = image.id, ?references, "removed an old image, because the disk is above image-gc-threshold"),
+                Err(error) => tracing::debug!(id = image.id, error = %chain(&error), "the engine keeps an old image"),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the oldest image first.
+fn removable(mut images: Vec<EngineImage>, needed: &BTreeSet<String>, in_use: &[String], now: Timestamp) -> Vec<EngineImage> {
+    images.retain(|image| {
+        let is_only_for_tasks = image.tags().next().is_some() && image.tags().all(|tag| ImageName::from_agent_tag(tag).is_some());
+        let is_new = !is_only_for_tasks && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
+        !is_new && !in_use.contains(&image.id) && !names_of(image).any(|name| needed.contains(&name))
+    });
+    images.sort_by_key(EngineImage::tagged_at);
+    images
+}
+
+/// Returns the names under which a service may refer to the image.
+fn names_of(image: &EngineImage) -> impl Iterator<Item = String> {
+    let names = image.references().flat_map(|reference| [ImageName::from_agent_tag(reference), ImageName::parse(reference)]);
+    names.flatten().map(String::from).chain([image.id.clone()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn used_needed_and_new_images_stay() {
+        let now = Timestamp::from_nanos(1 << 60);
+        let image = |id: &str, tag: &str, age_s: u64| EngineImage {
+            id: id.to_owned(),
+            repo_tags: Some(vec![tag.to_owned()]),
+            created: Timestamp::from_nanos(now.as_nanos() - 1_000_000_000 * age_s as i64).to_string().into(),
+            ..EngineImage::default()
+        };
+        let images = vec![
+            image("fetched", "a:shared-1", 0),
+            image("built", "a:2", 0),
+            image("old", "a:3", 9000),
+            image("used", "a:4", 9000),
+            image("needed", "a:shared-5", 9000),
+        ];
+        let removed = removable(images, &["a:5".to_owned()].into(), &["used".to_owned()], now);
+        assert_eq!(removed.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(), ["old", "fetched"]);
+    }
+}

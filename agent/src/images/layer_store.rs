@@ -1,0 +1,125 @@
+//! Reads single layers from the files of the classic store with the driver overlay2.
+//!
+//! The engine can only save a whole image, which takes seconds even if the receiver lacks one small layer. For each layer it keeps the
+//! headers of the original archive in the format of tar-split, and the files in one directory. This layout is not an API. The receiver
+//! therefore checks the digest, and every failure falls back on the engine's archive. All functions block, and none writes.
+
+use super::config::{diff_ids, digest_of, hex_of};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use serde::Deserialize;
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader, Read as _, Write},
+    os::unix::ffi::OsStringExt as _,
+    path::{Path, PathBuf},
+};
+
+/// The type of a tar-split entry that holds bytes of the archive. The other type stands for the content of a file.
+const SEGMENT: u8 = 2;
+
+pub(super) struct StoredImage {
+    pub(super) config: String,
+    pub(super) layers: Vec<StoredLayer>,
+}
+
+pub(super) struct StoredLayer {
+    pub(super) diff_id: String,
+    /// The directory of the layer's metadata.
+    metadata: PathBuf,
+    /// The engine's data directory.
+    root: PathBuf,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(rename = "type")]
+    kind: u8,
+    name: Option<String>,
+    /// Base64; replaces a name that is not UTF-8.
+    name_raw: Option<String>,
+    #[serde(default)]
+    size: u64,
+    /// Base64.
+    payload: Option<String>,
+}
+
+impl StoredImage {
+    /// `id` is the digest of the config.
+    pub(super) fn open(root: &Path, id: &str) -> io::Result<Self> {
+        let config = fs::read_to_string(root.join("image/overlay2/imagedb/content/sha256").join(hex_of(id)))?;
+        if digest_of(config.as_bytes()) != id {
+            return Err(io::Error::other("the stored config has another digest"));
+        }
+        let mut chain_id: Option<String> = None;
+        let layers = diff_ids(&config)?.into_iter().map(|diff_id| {
+            let next = chain_id.take().map_or_else(|| diff_id.clone(), |parent| digest_of(format!("{parent} {diff_id}").as_bytes()));
+            let metadata = root.join("image/overlay2/layerdb/sha256").join(hex_of(chain_id.insert(next)));
+            StoredLayer { diff_id, metadata, root: root.to_owned() }
+        });
+        Ok(Self { layers: layers.collect(), config })
+    }
+}
+
+impl StoredLayer {
+    pub(super) fn archive_size(&self) -> io::Result<u64> {
+        self.entries()?.try_fold(0, |total, entry| {
+            let entry = entry?;
+            Ok(total + if entry.kind == SEGMENT { decode(entry.payload)?.len() as u64 } else { entry.size })
+        })
+    }
+
+    pub(super) fn write_archive(&self, output: &mut impl Write) -> io::Result<()> {
+        let files = File::open(self.root.join("overlay2").join(fs::read_to_string(self.metadata.join("cache-id"))?.trim()).join("diff"))?;
+        for entry in self.entries()? {
+            match entry? {
+                Entry { kind: SEGMENT, payload, .. } => output.write_all(&decode(payload)?)?,
+                Entry { size: 0, .. } => {}
+                Entry { name: Some(name), size, .. } => copy_file(&files, Path::new(&name), size, output)?,
+                Entry { name_raw, size, .. } => copy_file(&files, Path::new(&OsString::from_vec(decode(name_raw)?)), size, output)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn entries(&self) -> io::Result<impl Iterator<Item = io::Result<Entry>>> {
+        let lines = BufReader::new(flate2::read::GzDecoder::new(File::open(self.metadata.join("tar-split.json.gz"))?)).lines();
+        Ok(lines.map(|line| Ok(serde_json::from_str(&line?)?)))
+    }
+}
+
+/// The image chooses the names and the links, so they must not lead to a file of the host.
+fn copy_file(files: &File, name: &Path, size: u64, output: &mut impl Write) -> io::Result<()> {
+    let how =
+        |flags| OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+    // Opening a device or a pipe has effects.
+    if !File::from(openat2(files, name, how(OFlag::O_PATH))?).metadata().is_ok_and(|file| file.is_file() && file.len() == size) {
+        return Err(io::Error::other(format!("{} differs from the layer's archive", name.display())));
+    }
+    io::copy(&mut File::from(openat2(files, name, how(OFlag::O_RDONLY))?).take(size), output).map(drop)
+}
+
+fn decode(text: Option<String>) -> io::Result<Vec<u8>> {
+    BASE64_STANDARD.decode(text.unwrap_or_default()).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_inside_the_layer() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("diff")).unwrap();
+        fs::write(dir.path().join("file"), "outer").unwrap();
+        fs::write(dir.path().join("diff/file"), "inner").unwrap();
+        std::os::unix::fs::symlink(dir.path().join("file"), dir.path().join("diff/link")).unwrap();
+        for name in ["file", "/file", "../file", "link"] {
+            let mut output = Vec::new();
+            let copied = copy_file(&File::open(dir.path().join("diff")).unwrap(), Path::new(name), 5, &mut output);
+            // A kernel before 5.6 rejects every name.
+            assert_eq!(output, if copied.is_ok() { &b"inner"[..] } else { b"" }, "{name}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Sends the requests for images to the manager that holds this node's session.
+
+use super::ImageError;
+use crate::{
+    manager_dialer::{ManagerDialer, chunk_body},
+    session::SessionState,
+};
+use bytes::{Buf as _, Bytes};
+use http::Method;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{collections::BTreeSet, time::Duration};
+use swarm_protocol::{
+    headers,
+    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImageName, ImagePart, SearchKind, TransferStatus},
+    node_stream::StreamCall,
+    paths,
+};
+use swarm_rpc::{ConnectOptions, Connection};
+use swarm_types::{NodeId, limits::STATUS_TEXT_BYTES_MAX};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
+
+/// A node whose manager has died has a new session by then.
+const SESSION_WAIT: Duration = Duration::from_secs(5);
+/// The source may have to save a large image first. The loss of the source or of the manager breaks the transfer much earlier.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1800);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const MANIFEST_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Clone)]
+pub(crate) struct ManagerClient {
+    pub(crate) dialer: ManagerDialer,
+    pub(crate) session: watch::Receiver<SessionState>,
+}
+
+/// The bytes of a part.
+pub(super) struct PartReader {
+    first: Option<Bytes>,
+    body: Incoming,
+    _connection: Connection,
+}
+
+impl ManagerClient {
+    pub(super) fn node_id(&self) -> NodeId {
+        self.dialer.node_id
+    }
+
+    pub(super) async fn find(&self, name: &ImageName, kind: SearchKind) -> Result<FindImageResponse, ImageError> {
+        self.call(paths::IMAGES_FIND, &FindImageRequest { name: name.clone(), kind }).await
+    }
+
+    pub(super) async fn needed(&self, names: &BTreeSet<String>) -> Result<BTreeSet<String>, ImageError> {
+        self.call(paths::IMAGES_NEEDED, names).await
+    }
+
+    pub(super) async fn fetch(&self, source: NodeId, name: &ImageName, part: ImagePart) -> Result<PartReader, ImageError> {
+        let request = rmp_serde::to_vec_named(&FetchImageRequest { source, name: name.clone(), part }).expect("the request serializes");
+        let mut connection = self.connect().await?;
+        let start = async {
+            let mut body = connection.send(Method::POST, paths::IMAGES_FETCH, headers::MSGPACK, Full::from(request)).await?.into_body();
+            Ok::<_, ImageError>((next_chunk(&mut body).await?.ok_or(ImageError::Broken)?, body))
+        };
+        let (mut first, body) = timeout(FIRST_BYTE_TIMEOUT, start).await.map_err(|_| ImageError::Broken)??;
+        match first.get_u8() {
+            status if status == TransferStatus::Data as u8 => Ok(PartReader { first: Some(first), body, _connection: connection }),
+            status if status == TransferStatus::Busy as u8 => Err(ImageError::Busy),
+            _ => Err(ImageError::Source(String::from_utf8_lossy(&first[..first.len().min(STATUS_TEXT_BYTES_MAX)]).into_owned())),
+        }
+    }
+
+    /// Starts to send the chunks to the calling manager. The returned future ends when the receiver has read them or is gone.
+    pub(super) async fn accept_call(
+        &self,
+        call: &StreamCall,
+        chunks_rx: mpsc::Receiver<Bytes>,
+    ) -> Result<impl Future<Output = ()> + use<>, ImageError> {
+        let mut connection = self.dialer.connect(&call.manager, ConnectOptions::NODE_STREAM).await?;
+        let path = format!("{}?id={}", paths::STREAM, call.id);
+        let mut response = connection.send(Method::POST, &path, "application/octet-stream", chunk_body(chunks_rx)).await?.into_body();
+        Ok(async move {
+            // The response has no data. The receiver reports a broken transfer.
+            drop(next_chunk(&mut response).await);
+            drop(connection);
+        })
+    }
+
+    async fn call<R: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<R, ImageError> {
+        Ok(self.connect().await?.call_msgpack(path, request).await?)
+    }
+
+    async fn connect(&self) -> Result<Connection, ImageError> {
+        let mut session = self.session.clone();
+        let open = timeout(SESSION_WAIT, session.wait_for(|session| session.manager.is_some())).await;
+        let addr = open.ok().and_then(|session| session.ok()?.manager.clone()).ok_or(ImageError::NoSession)?;
+        Ok(self.dialer.connect_to(&addr, ConnectOptions::NODE_STREAM).await?)
+    }
+}
+
+impl PartReader {
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ImageError> {
+        match self.first.take() {
+            Some(first) => Ok(Some(first)),
+            None => timeout(IDLE_TIMEOUT, next_chunk(&mut self.body)).await.map_err(|_| ImageError::Broken)?,
+        }
+    }
+
+    pub(super) async fn read_manifest(mut self) -> Result<ImageManifest, ImageError> {
+        let mut text = Vec::new();
+        while let Some(chunk) = self.next().await?.filter(|_| text.len() < MANIFEST_BYTES_MAX) {
+            text.extend_from_slice(&chunk);
+        }
+        Ok(serde_json::from_slice(&text)?)
+    }
+}
+
+/// Skips empty frames.
+async fn next_chunk(body: &mut Incoming) -> Result<Option<Bytes>, ImageError> {
+    while let Some(frame) = body.frame().await {
+        match frame.map_err(|_| ImageError::Broken)?.into_data() {
+            Ok(chunk) if !chunk.is_empty() => return Ok(Some(chunk)),
+            _ => {}
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,226 @@
+//! Finds an image in this host's engine, and sends its parts to other nodes.
+
+use super::{
+    ImageError, Images,
+    config::ImageConfig,
+    engine::EngineImage,
+    export::ImageExport,
+    layer_store::{StoredImage, StoredLayer},
+    spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
+};
+use crate::{chain, session::ImageServer};
+use futures_util::{TryStreamExt as _, future::BoxFuture};
+use http_body_util::BodyExt as _;
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+use swarm_protocol::{
+    images::{ImageCopy, ImageManifest, ImagePart, ImageQuery, ImageRequest, TransferStatus},
+    node_stream::StreamCall,
+};
+use swarm_types::Platform;
+use tokio::sync::{OnceCell, Semaphore, mpsc};
+use tokio_util::io::{StreamReader, SyncIoBridge};
+
+/// Further receivers look for other sources, so the number of sources multiplies in a large cluster.
+const CONCURRENT_LAYERS_MAX: usize = 12;
+/// The files of an export stay this long after their last use, for the other layers and the other receivers.
+const EXPORT_LIFETIME: Duration = Duration::from_secs(60);
+/// A full cache is emptied.
+const CACHE_ENTRIES_MAX: usize = 256;
+
+pub(super) struct OutgoingImages {
+    layer_permits: Semaphore,
+    /// By the engine's id.
+    exports: Mutex<HashMap<String, Weak<OnceCell<Arc<ImageExport>>>>>,
+    /// By the engine's id. The containerd store reveals the config only in an export.
+    manifests: Mutex<HashMap<String, ImageManifest>>,
+    /// By diff id. A rebuilt image has mostly the same layers.
+    layer_sizes: Mutex<HashMap<String, u64>>,
+}
+
+impl Default for OutgoingImages {
+    fn default() -> Self {
+        let layer_permits = Semaphore::new(CONCURRENT_LAYERS_MAX);
+        Self { layer_permits, exports: Mutex::default(), manifests: Mutex::default(), layer_sizes: Mutex::default() }
+    }
+}
+
+enum PartContent {
+    Manifest(ImageManifest),
+    Stored(StoredLayer),
+    Exported(LayerFile),
+}
+
+impl ImageServer for Images {
+    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>> {
+        let images = self.clone();
+        Box::pin(async move {
+            let copy = images.find_copy(&query).await;
+            copy.inspect_err(|error| tracing::warn!(image = %query.name, error = %chain(error), "could not look for an image")).ok()?
+        })
+    }
+
+    fn send(&self, call: StreamCall, request: ImageRequest) -> BoxFuture<'static, ()> {
+        let images = self.clone();
+        Box::pin(async move {
+            if let Err(error) = images.send_part(&call, &request).await {
+                tracing::info!(image = %request.query.name, error = %chain(&error), "could not send a part of an image");
+            }
+        })
+    }
+}
+
+impl Images {
+    pub(super) async fn find_copy(&self, query: &ImageQuery) -> Result<Option<ImageCopy>, ImageError> {
+        let Some(image) = self.find_image(query).await? else { return Ok(None) };
+        let pulled = format!("{}@", query.name.repository());
+        // The containerd store lists a digest for every tag.
+        let is_in_registry =
+            image.references().any(|reference| reference.starts_with(&pulled)) && !self.engine.store().await?.is_containerd;
+        let has_name = image.references().any(|reference| *reference == query.name.to_string());
+        Ok(Some(ImageCopy {
+            has_name,
+            is_in_registry,
+            created_at: image.created_at(),
+            tagged_at: image.tagged_at(),
+            platform: Platform { architecture: image.architecture, os: image.os },
+        }))
+    }
+
+    pub(super) async fn find_image(
+        &self,
+        ImageQuery { name, accepts_registry_digest }: &ImageQuery,
+    ) -> Result<Option<EngineImage>, ImageError> {
+        if (name.digest().is_none() || *accepts_registry_digest)
+            && let Some(image) = self.engine.inspect(&name.to_string()).await?
+        {
+            return Ok(Some(image));
+        }
+        let tagged = self.engine.inspect(&name.agent_tag()).await?;
+        let (None, Some(digest)) = (&tagged, name.digest()) else { return Ok(tagged) };
+        // Only the classic store knows an image by the digest of its config.
+        match self.engine.inspect(digest).await? {
+            Some(image) if !self.engine.store().await?.is_containerd => Ok(Some(image)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Tags the image with the digest of its config, so that it outlives the next build under its name.
+    pub(super) async fn pin_here(&self, query: &ImageQuery) -> Result<ImageManifest, ImageError> {
+        let image = self.find_image(query).await?.ok_or_else(|| ImageError::Missing(query.name.to_string()))?;
+        let manifest = self.describe(&image.id).await?;
+        let tag = ImageConfig::parse(manifest.clone())?.pinned_name(&query.name).agent_tag();
+        if !image.tags().any(|present| *present == tag) {
+            self.engine.tag(&image.id, &tag).await?;
+        }
+        Ok(manifest)
+    }
+
+    async fn describe(&self, id: &str) -> Result<ImageManifest, ImageError> {
+        if let Some(manifest) = self.outgoing.manifests.lock().expect("the lock is not poisoned").get(id) {
+            return Ok(manifest.clone());
+        }
+        let outgoing = Arc::clone(&self.outgoing);
+        let stored = self.read_store(id, move |image| {
+            let size = |layer: &StoredLayer| {
+                let cached = outgoing.layer_sizes.lock().expect("the lock is not poisoned").get(&layer.diff_id).copied();
+                cached.map_or_else(|| layer.archive_size().inspect(|size| cache(&outgoing.layer_sizes, &layer.diff_id, *size)), Ok)
+            };
+            Ok(ImageManifest { layer_sizes: image.layers.iter().map(size).collect::<io::Result<_>>()?, config: image.config })
+        });
+        let manifest = match stored.await? {
+            Some(manifest) => manifest,
+            None => self.export(id).await?.manifest.clone(),
+        };
+        cache(&self.outgoing.manifests, id, manifest.clone());
+        Ok(manifest)
+    }
+
+    /// Returns `None` if the engine's files are not usable.
+    async fn read_store<T: Send + 'static>(
+        &self,
+        id: &str,
+        read: impl FnOnce(StoredImage) -> io::Result<T> + Send + 'static,
+    ) -> Result<Option<T>, ImageError> {
+        let (store, id) = (self.engine.store().await?, id.to_owned());
+        let Some(root) = store.root.filter(|_| !store.is_containerd && store.driver == "overlay2") else { return Ok(None) };
+        let result = blocking(move || read(StoredImage::open(&root, &id)?)).await;
+        Ok(result.inspect_err(|error| tracing::info!(%error, "could not read an image from the engine's files; saving it instead")).ok())
+    }
+
+    /// Concurrent callers share one export.
+    pub(super) async fn export(&self, id: &str) -> Result<Arc<ImageExport>, ImageError> {
+        let cell = {
+            let mut exports = self.outgoing.exports.lock().expect("the lock is not poisoned");
+            exports.retain(|_, cell| cell.strong_count() > 0);
+            let cell = exports.get(id).and_then(Weak::upgrade).unwrap_or_default();
+            exports.insert(id.to_owned(), Arc::downgrade(&cell));
+            cell
+        };
+        let export = cell.get_or_try_init(|| async {
+            let archive = StreamReader::new(self.engine.save(id).await?.into_data_stream().map_err(io::Error::other));
+            let (archive, spool_dir) = (SyncIoBridge::new(archive), self.spool_dir.clone());
+            Ok::<_, ImageError>(Arc::new(blocking(move || ImageExport::read(archive, &spool_dir)).await?))
+        });
+        let export = Arc::clone(export.await?);
+        tokio::spawn(async move {
+            tokio::time::sleep(EXPORT_LIFETIME).await;
+            drop(cell);
+        });
+        Ok(export)
+    }
+
+    /// Connects first, because an export can take longer than the manager waits for the connection.
+    async fn send_part(&self, call: &StreamCall, request: &ImageRequest) -> Result<(), ImageError> {
+        let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let until_read = self.managers()?.accept_call(call, chunks_rx).await?;
+        let permit = self.outgoing.layer_permits.try_acquire();
+        let content = match permit {
+            Err(_) if request.part != ImagePart::Manifest => Err(ImageError::Busy),
+            _ => self.open_part(request).await,
+        };
+        let sent = write_chunks(chunks_tx, move |output| write_part(content, output)).await;
+        until_read.await;
+        Ok(sent?)
+    }
+
+    async fn open_part(&self, ImageRequest { query, part }: &ImageRequest) -> Result<PartContent, ImageError> {
+        let ImagePart::Layer { diff_id, forces_export } = part else { return self.pin_here(query).await.map(PartContent::Manifest) };
+        let image = self.find_image(query).await?.filter(|image| image.diff_ids().any(|present| present == diff_id));
+        let missing = || ImageError::Missing(format!("{} with layer {diff_id}", query.name));
+        let id = image.ok_or_else(missing)?.id;
+        if !forces_export
+            && let Some(image) = self.read_store(&id, Ok).await?
+            && let Some(layer) = image.layers.into_iter().find(|layer| layer.diff_id == *diff_id)
+        {
+            return Ok(PartContent::Stored(layer));
+        }
+        self.export(&id).await?.layers.get(diff_id).cloned().map(PartContent::Exported).ok_or_else(missing)
+    }
+}
+
+fn write_part(content: Result<PartContent, ImageError>, output: &mut impl io::Write) -> io::Result<()> {
+    let content = match content {
+        Ok(content) => content,
+        Err(ImageError::Busy) => return output.write_all(&[TransferStatus::Busy as u8]),
+        Err(error) => return output.write_all(&[&[TransferStatus::Failed as u8], chain(&error).as_bytes()].concat()),
+    };
+    output.write_all(&[TransferStatus::Data as u8])?;
+    match content {
+        PartContent::Manifest(manifest) => Ok(serde_json::to_writer(output, &manifest)?),
+        PartContent::Stored(layer) => layer.write_archive(output),
+        PartContent::Exported(mut file) => io::copy(&mut file, output).map(drop),
+    }
+}
+
+fn cache<T>(entries: &Mutex<HashMap<String, T>>, key: &str, value: T) {
+    let mut entries = entries.lock().expect("the lock is not poisoned");
+    if entries.len() >= CACHE_ENTRIES_MAX {
+        entries.clear();
+    }
+    entries.insert(key.to_owned(), value);
+}

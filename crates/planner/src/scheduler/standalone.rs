@@ -1,0 +1,73 @@
+//! Chooses the node of a standalone container, with the filters and the ranking of tasks.
+
+use super::{
+    filters::{FilterFailures, PlacementRequest},
+    loads::Loads,
+    rank::NodeQueue,
+};
+use crate::{
+    constraint::{ConstraintError, parse_constraints},
+    template::{Template, Templates},
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::State;
+use swarm_types::{NodeId, Placement, PortProtocol, ServiceId, SharedSpec, SpecId, TaskSpec, standalone::ContainerPlacement};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PlaceContainerError {
+    #[error(transparent)]
+    Constraint(#[from] ConstraintError),
+    #[error("port {port}/{protocol} is published by a service on all nodes")]
+    IngressPort { protocol: PortProtocol, port: u32 },
+    #[error("node {hostname} does not respond, and may have {data}; exclude it with a constraint, or remove the node")]
+    Unsearched { hostname: String, data: String },
+    /// Holds the text that a pending task would have.
+    #[error("{0}")]
+    NoNode(String),
+}
+
+/// Returns the fitting candidate with the fewest tasks and containers.
+pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<NodeId, PlaceContainerError> {
+    parse_constraints(&placement.constraints)?;
+    if let Some(&(protocol, port)) =
+        placement.reservation.ports.iter().find(|(protocol, port)| state.port_holder(*protocol, *port).is_some())
+    {
+        return Err(PlaceContainerError::IngressPort { protocol, port });
+    }
+    let template = template_of(placement);
+    for (node, data) in &placement.unsearched {
+        if let Some(node) = state.node(*node).filter(|node| template.fits(node)) {
+            return Err(PlaceContainerError::Unsearched { hostname: node.api.description.hostname.clone(), data: data.clone() });
+        }
+    }
+    let (mut templates, mut loads) = (Templates::default(), Loads::default());
+    state.specs().for_each(|spec| templates.insert(spec));
+    for (id, containers) in &placement.candidates {
+        loads.set_node(*id, state.node(*id).cloned());
+        state.tasks_of_node(*id).for_each(|task| loads.replace(None, Some(task), &templates));
+        containers.iter().for_each(|container| loads.add_container(*id, container));
+    }
+    loads.sort();
+    // No service has this id, so all tasks count alike.
+    let request = PlacementRequest::of(state, ServiceId::from_random([0; 16]), &template);
+    let mut failures = FilterFailures::default();
+    let choice = NodeQueue::new(&request, &loads, BTreeSet::new()).next(&request, &loads, &mut failures);
+    choice.map(|(node, _)| node).ok_or_else(|| PlaceContainerError::NoNode(failures.explain()))
+}
+
+fn template_of(placement: &ContainerPlacement) -> Template {
+    let (constraints, platforms) = (placement.constraints.clone(), placement.platform.iter().cloned().collect());
+    let mut template = Template::new(Arc::new(SharedSpec {
+        id: SpecId::from_random([0; 16]),
+        service_id: None,
+        service_name: String::new(),
+        service_labels: swarm_types::Labels::new(),
+        template: TaskSpec { placement: Some(Placement { constraints, platforms, ..Placement::default() }), ..TaskSpec::default() },
+        endpoint: None,
+    }));
+    template.memory_bytes = placement.reservation.memory_bytes;
+    template.host_ports.clone_from(&placement.reservation.ports);
+    // The default log driver of tasks does not apply to a container.
+    template.log_driver = Some("none".to_owned());
+    template
+}

@@ -1,0 +1,30 @@
+//! Describes a standalone container to the scheduler. The cluster state does not hold such containers, so the engines report their load.
+
+use crate::{NodeId, Platform, PortProtocol};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The resources that one container reserves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerReservation {
+    pub memory_bytes: i64,
+    /// The published host ports with a fixed number.
+    pub ports: Vec<(PortProtocol, u32)>,
+}
+
+/// The request for the node of a new container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContainerPlacement {
+    /// In the syntax of a service's constraints.
+    pub constraints: Vec<String>,
+    /// `None` fits every node.
+    pub platform: Option<Platform>,
+    pub reservation: ContainerReservation,
+    /// The nodes to choose from, with the standalone containers on them.
+    pub candidates: BTreeMap<NodeId, Vec<ContainerReservation>>,
+    /// Nodes that did not respond and may have data of the container, with the name of that data. The placement fails if one of them
+    /// satisfies the constraints, because the container would start with an empty volume elsewhere.
+    pub unsearched: BTreeMap<NodeId, String>,
+}

@@ -1,0 +1,169 @@
+//! Tests `docker run` and Compose on the cluster socket. The third host has the containerd store, and none of the test images.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use swarm_testkit::{BUSYBOX, Cluster, Output, WEB_1};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
+
+use crate::image_sharing::{build, set_up};
+
+const CHECKS: &[Check<Cluster>] = &[
+    ("docker run spreads containers", containers_are_spread),
+    ("ports, memory and constraints decide the node", filters_apply),
+    ("volumes and binds stay on their node", data_decides_the_node),
+    ("a Compose project spans the nodes", compose_spans_the_nodes),
+    ("a silent node may have the volume", a_silent_node_blocks_only_its_data),
+];
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("containers on the cluster socket", CheckOrder::Independent, set_up, CHECKS)]
+}
+
+/// `docker` is the newest client, `node_of` prints the nodes of containers, and `on HOST` prints a constraint.
+fn sh(cluster: &Cluster, script: &str) -> Result<Output> {
+    let functions = r#"export DOCKER_HOST=unix:///run/swarm/cluster.sock
+        docker() { $NEW_DOCKER "$@"; }
+        node_of() { docker inspect -f '{{.Node.Name}}' "$@"; }
+        on() { echo --label=com.docker.swarm.constraints=node.hostname==$1; }"#;
+    crate::image_sharing::sh(cluster, 1, &format!("{functions}\n{script}"))
+}
+
+fn remove_all(cluster: &Cluster) -> Result<()> {
+    expect_stdout(
+        sh(
+            cluster,
+            "docker rm -f $(docker ps -aq) >/dev/null; docker volume ls -q | xargs -r $NEW_DOCKER volume rm >/dev/null; docker ps -aq",
+        )?,
+        "",
+    )
+}
+
+fn containers_are_spread(cluster: &Cluster) -> Result<()> {
+    build(cluster, 2, "shop", 1)?;
+    let script = "for name in a b c; do docker run -d --name app-$name shop >/dev/null & done; wait
+        node_of app-a app-b app-c | sort; docker ps --format '{{.Image}}' | sort -u";
+    expect_stdout(sh(cluster, script)?, "h1\nh2\nh3\nshop")?;
+    for name in ["a", "b", "c"] {
+        sh(cluster, &format!("docker create --name app-{name} shop"))?.fails_with("is already in use by container")?;
+    }
+    sh(cluster, "docker rename app-a app-b")?.fails_with("is already in use by container")?;
+    // A worker does not decide what the image of a registry is.
+    cluster.host(2).docker(&["tag", "shop", "localhost:1/shop"])?.ok()?;
+    sh(cluster, "docker run $(on h1) localhost:1/shop")?.fails_with("no suitable node")?;
+    // A new build replaces the copies of the other nodes.
+    build(cluster, 2, "shop", 2)?;
+    for client in ["$DOCKER", "docker"] {
+        let output = sh(cluster, &format!("echo in | {client} run --rm -i $(on h3) shop sh -c 'cat /version -; exit 6'"))?;
+        ensure!(output.code() == Some(6) && output.stdout == "2\nin\n", "{output}");
+    }
+    let script = "docker network create blue >/dev/null; docker network inspect -f '{{.Driver}}' blue
+        for name in app-a app-b app-c; do
+            docker pause $name; docker unpause $name; docker stop $name; docker rename $name $name-2; docker network connect blue $name-2
+            docker start $name-2
+        done >/dev/null
+        address=$(docker inspect -f '{{.NetworkSettings.Networks.blue.IPAddress}}' app-b-2)
+        docker exec app-a-2 busybox ping -c 1 -w 60 $address >/dev/null";
+    expect_stdout(sh(cluster, script)?, "overlay")?;
+    sh(cluster, "docker run --pull never nowhere")?.fails_with("No such image: nowhere")?;
+    sh(cluster, "docker network create -d macvlan red")?.fails_with("belongs to one node")?;
+    remove_all(cluster)?;
+    expect_stdout(sh(cluster, "docker network rm blue; docker rmi shop | head -n 1")?, "blue\nUntagged: shop:latest")
+}
+
+fn filters_apply(cluster: &Cluster) -> Result<()> {
+    let script = format!(
+        "docker create $(on h1) {BUSYBOX} >/dev/null; docker create $(on h1) {BUSYBOX} >/dev/null
+        node_of $(for _ in 1 2 3; do docker create -p 8081:80 {BUSYBOX}; done) | sort"
+    );
+    expect_stdout(sh(cluster, &script)?, "h1\nh2\nh3")?;
+    for (flags, reason) in [
+        ("-p 8081:80", "host-mode port already in use on 3 nodes"),
+        ("--memory-reservation 9000g", "insufficient resources on 3 nodes"),
+        ("$(on h9)", "scheduling constraints not satisfied on 3 nodes"),
+        ("--label com.docker.swarm.constraints=nonsense", "constraint expected one operator"),
+    ] {
+        sh(cluster, &format!("docker create {flags} {BUSYBOX}"))?.fails_with(reason)?;
+    }
+    sh(cluster, "docker node update --availability pause h2")?.ok()?;
+    sh(cluster, &format!("docker create $(on h2) {BUSYBOX}"))?.fails_with("1 node not available for new tasks")?;
+    sh(cluster, "docker node update --availability active h2")?.ok()?;
+    remove_all(cluster)
+}
+
+fn data_decides_the_node(cluster: &Cluster) -> Result<()> {
+    // Only `/run` differs between the hosts.
+    cluster.host(2).sh("mkdir /run/app; echo bound >/run/app/file")?.ok()?;
+    let script = format!(
+        "docker volume create --label a=b data; docker volume ls -q; docker volume inspect -f '{{{{.Labels.a}}}}' data
+        docker run $(on h3) --name writer -v data:/data {BUSYBOX} sh -c 'echo kept >/data/file'
+        docker volume ls -f label=a=b --format '{{{{.Name}}}} {{{{.Label \"com.docker.swarm.node.name\"}}}}'
+        for _ in 1 2; do docker run -d $(on h2) {BUSYBOX} sleep infinity; docker run -d $(on h3) {BUSYBOX} sleep infinity; done >/dev/null
+        docker run --rm -v data:/data {BUSYBOX} cat /data/file
+        docker run --rm --volumes-from writer {BUSYBOX} cat /data/file
+        docker run --rm -v /run/app:/app {BUSYBOX} cat /app/file"
+    );
+    expect_stdout(sh(cluster, &script)?, "data\ndata\nb\ndata h3\nkept\nkept\nbound")?;
+    sh(cluster, &format!("docker run -v data:/data -v /run/app:/app {BUSYBOX}"))?
+        .fails_with("volume data is on h3; path /run/app is on h2")?;
+    sh(cluster, &format!("docker run -v data:/data $(on h1) {BUSYBOX}"))?.fails_with("volume data is on h3")?;
+    cluster.host(2).docker(&["volume", "create", "data"])?.ok()?;
+    sh(cluster, "docker volume rm data")?.fails_with("volume data is on the nodes h2, h3")?;
+    sh(cluster, &format!("docker run -v data:/data {BUSYBOX}"))?.fails_with("choose one with a constraint")?;
+    expect_stdout(sh(cluster, &format!("docker run $(on h3) -v data:/data {BUSYBOX} cat /data/file"))?, "kept")?;
+    cluster.host(2).docker(&["volume", "rm", "data"])?.ok()?;
+    // Compose creates all containers before the start of the first one creates the directory.
+    let create = |path: &str, flags: &str| format!("$(docker create {flags} -v /run/{path}:/new {BUSYBOX})");
+    let script = format!("node_of {} {} {} {}", create("a", ""), create("a", ""), create("b", "$(on h3)"), create("b", ""));
+    expect_stdout(sh(cluster, &script)?, "h1\nh1\nh3\nh3")?;
+    remove_all(cluster)
+}
+
+fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
+    let write_file = |version: &str| {
+        let constraint = json!({"com.docker.swarm.constraints": "node.hostname==h3"});
+        let services = json!({
+            "db": {"image": WEB_1, "volumes": ["data:/data"], "labels": constraint, "environment": {"VERSION": version}},
+            "web": {"image": WEB_1, "ports": ["8082:8080"], "depends_on": ["db"], "deploy": {"replicas": 3}, "environment": {"VERSION": version}},
+        });
+        fs::write(
+            cluster.host(1).dir().join("compose.yml"),
+            json!({"name": "shop", "services": services, "volumes": {"data": {}}}).to_string(),
+        )
+    };
+    let binary = crate::newer_engine::fetch_engine()?.join("docker-compose");
+    let compose = |script: &str| sh(cluster, &format!("compose() {{ {} --progress quiet \"$@\"; }}; {script}", binary.display()));
+    let expect_version = |version: &str| {
+        let script = "for index in 1 2 3; do compose exec -T --index $index web wget -qO- db:8080 | grep -o '.$'; done";
+        cluster.until("the name on all nodes", TIMEOUT, || expect_stdout(compose(script)?, &[version; 3].join("\n")))
+    };
+    write_file("1")?;
+    expect_stdout(compose("compose up -d; node_of $(compose ps -q web) | sort; compose exec -T db touch /data/kept")?, "h1\nh2\nh3")?;
+    expect_version("1")?;
+    let ids = compose("compose ps -q | sort")?.ok()?;
+    expect_stdout(compose("compose up -d; compose ps -q | sort")?, &ids)?;
+    // Each successor needs the port of the replica that it replaces.
+    write_file("2")?;
+    compose("compose up -d; compose logs")?.ok()?;
+    expect_version("2")?;
+    expect_stdout(compose("compose down; compose run --rm -T --entrypoint ls db /data")?, "kept")?;
+    expect_stdout(compose("compose down --volumes; docker ps -aq; docker volume ls -q; docker network ls -q -f name=shop")?, "")
+}
+
+fn a_silent_node_blocks_only_its_data(cluster: &Cluster) -> Result<()> {
+    sh(cluster, &format!("docker run --rm $(on h2) -v far:/data {BUSYBOX} touch /data/file"))?.ok()?;
+    cluster.host(2).disconnect()?;
+    let run = format!("docker run --rm -v far:/data {BUSYBOX} ls /data");
+    sh(cluster, &run)?.fails_with("node h2 does not respond, and may have volume far")?;
+    expect_stdout(
+        sh(cluster, &format!("docker run --rm {BUSYBOX} echo a; docker run --rm $(on h1) -v near:/data {BUSYBOX} echo b"))?,
+        "a\nb",
+    )?;
+    for removal in ["docker volume rm --force far", "docker rm --force anything"] {
+        sh(cluster, removal)?.fails_with("node h2 ")?;
+    }
+    cluster.host(2).reconnect()?;
+    cluster.until("the volume", LONG_TIMEOUT, || expect_stdout(sh(cluster, &run)?, "file"))
+}

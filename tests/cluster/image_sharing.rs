@@ -1,0 +1,263 @@
+//! Tests images without a registry, on a manager and two workers. The third host has Debian's newest engine with the containerd store.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use swarm_testkit::{AgentOptions, Cluster, Host, Output, Request, Testbed, run_with_timeout};
+use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
+use swarm_tests::services::{remove, service, swarm_stdout};
+use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
+
+use crate::registry::{self, Registry};
+
+const CHECKS: &[Check<Cluster>] = &[
+    ("a build on a worker runs everywhere, rolls and rolls back", |cluster| builds_run_everywhere(cluster, 2, "shop")),
+    ("a build in the containerd store runs everywhere", |cluster| builds_run_everywhere(cluster, 3, "cart")),
+    ("clients that do not pin", unpinned_tags_are_fetched),
+    ("the settings limit the sources", settings_limit_the_sources),
+    ("one node pulls for all", one_node_pulls),
+    ("a transfer survives a killed manager and a lost source", transfers_survive_faults),
+    ("the newest build counts, also while its node is away", the_newest_build_counts),
+    ("old images are removed", old_images_are_removed),
+];
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("image sharing", CheckOrder::Independent, set_up, CHECKS)]
+}
+
+/// Each agent has the default sockets and an empty configuration file.
+pub(crate) fn set_up() -> Result<Cluster> {
+    let binaries =
+        crate::newer_engine::fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let testbed = Testbed::up(3)?;
+    testbed.host(3).stop_dockerd()?;
+    testbed.host(3).start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;
+    testbed.hosts().iter().try_for_each(|host| fs::write(host.dir().join("agent.toml"), ""))?;
+    let options = |host: &Host| {
+        let extra_args = vec!["--host=unix:///run/swarm/swarm.sock".to_owned(), format!("--config={}/agent.toml", host.dir().display())];
+        AgentOptions { extra_args, ..AgentOptions::default() }
+    };
+    Cluster::with_options(testbed, options)?.form(1, 2)
+}
+
+pub(crate) fn sh(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
+    run_with_timeout(crate::remote_access::shell(cluster, number, script)?, 2 * LONG_TIMEOUT, None)
+}
+
+/// Builds an image with two layers of random data, which stay the same for one name, and a top layer with the file `/version`.
+pub(crate) fn build(cluster: &Cluster, number: u8, name: &str, version: u32) -> Result<()> {
+    let script = format!(
+        r#"mkdir -p build/{name}/root/bin; cd build/{name}; echo {version} >version
+        if [ ! -e Dockerfile ]; then
+            cp "$(command -v busybox)" root/bin/; for applet in sh sleep cat; do ln -s busybox root/bin/$applet; done
+            head -c 3000000 /dev/urandom >root/a; head -c 3000000 /dev/urandom >b
+            printf 'FROM scratch\nCOPY root /\nCOPY b /\nSTOPSIGNAL KILL\nCMD ["/bin/sleep", "infinity"]\nCOPY version /\n' >Dockerfile
+        fi
+        DOCKER_BUILDKIT=0 $NEW_DOCKER build --quiet --tag {name} ."#
+    );
+    sh(cluster, number, &script)?.ok().map(drop)
+}
+
+fn wait_for_version(cluster: &Cluster, service: &str, count: usize, version: u32) -> Result<()> {
+    cluster.until(&format!("version {version} of {service}"), LONG_TIMEOUT, || {
+        let containers = cluster.containers(service)?;
+        ensure!(containers.len() == count && cluster.running_tasks(service)?.len() == count, "{}", errors(cluster, service)?);
+        let check = |(number, id): &(u8, String)| {
+            expect_stdout(cluster.host(*number).docker(&["exec", id, "cat", "/version"])?, &version.to_string())
+        };
+        containers.iter().try_for_each(check)
+    })
+}
+
+fn errors(cluster: &Cluster, service: &str) -> Result<String> {
+    Ok(cluster.tasks(service)?.iter().filter_map(|task| text_at(task, "/Status/Err")).collect())
+}
+
+fn wait_for_error(cluster: &Cluster, service: &str, expected: &str) -> Result<()> {
+    cluster.until(expected, LONG_TIMEOUT, || {
+        errors(cluster, service).and_then(|errors| errors.contains(expected).then_some(()).context(errors))
+    })
+}
+
+fn image_of(cluster: &Cluster, name: &str) -> Result<String> {
+    text_at(&service(cluster, name)?, "/Spec/TaskTemplate/ContainerSpec/Image").context("no image")
+}
+
+/// Returns the agent's log lines about completed transfers of an image.
+fn transfers(cluster: &Cluster, number: u8, image: &str) -> Result<Vec<String>> {
+    let log = fs::read_to_string(cluster.agent(number).log())?;
+    Ok(log.lines().filter(|line| line.contains("fetched an image") && line.contains(image)).map(str::to_owned).collect())
+}
+
+fn builds_run_everywhere(cluster: &Cluster, builder: u8, name: &str) -> Result<()> {
+    build(cluster, builder, name, 1)?;
+    let created = sh(cluster, 1, &format!("$NEW_DOCKER service create -d --name {name} --replicas 3 --update-parallelism 0 {name}"))?;
+    ensure!(created.status.success() && created.stderr.is_empty(), "{created}");
+    ensure!(image_of(cluster, name)?.starts_with(&format!("{name}:latest@sha256:")));
+    wait_for_version(cluster, name, 3, 1)?;
+    expect_stdout(sh(cluster, 1, &format!("$DOCKER ps -f name={name} --format '{{{{.Image}}}}'"))?, &format!("{name}:latest"))?;
+
+    build(cluster, builder, name, 2)?;
+    // Another update keeps the pinned image.
+    let first = image_of(cluster, name)?;
+    sh(cluster, 1, &format!("$DOCKER service update -d --label-add a=b {name}"))?.ok()?;
+    ensure!(image_of(cluster, name)? == first);
+    swarm_stdout(cluster, &format!("service update -d --image {name} {name}"))?;
+    wait_for_version(cluster, name, 3, 2)?;
+    for number in [1, 2, 3].into_iter().filter(|number| *number != builder) {
+        let lines = transfers(cluster, number, &format!("{name}@"))?;
+        ensure!(lines.len() == 2 && lines[0].contains("layers=3") && lines[1].contains("layers=1"), "h{number}: {lines:?}");
+    }
+    swarm_stdout(cluster, &format!("service rollback -d {name}"))?;
+    wait_for_version(cluster, name, 3, 1)?;
+    remove(cluster, &[name])
+}
+
+/// Client libraries never pin, and the docker CLI 29 does not pin an update.
+fn unpinned_tags_are_fetched(cluster: &Cluster) -> Result<()> {
+    build(cluster, 2, "plain", 1)?;
+    create_service(cluster, 1, &service_spec("plain", "plain", 3))?;
+    wait_for_version(cluster, "plain", 3, 1)?;
+    for version in [2, 3] {
+        build(cluster, 2, "plain", version)?;
+        let mut stored = service(cluster, "plain")?;
+        stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "plain:latest".into();
+        stored["Spec"]["UpdateConfig"] = serde_json::json!({"Parallelism": 0});
+        let request = Request::post(&format!("/services/plain/update?version={}", stored["Version"]["Index"]), &stored["Spec"]);
+        cluster.api(1, &request.header("User-Agent", "Docker-Client/29.5.2 (linux)"))?.ok()?;
+        wait_for_version(cluster, "plain", 3, version)?;
+    }
+    remove(cluster, &["plain"])
+}
+
+fn settings_limit_the_sources(cluster: &Cluster) -> Result<()> {
+    build(cluster, 2, "untrusted", 1)?;
+    build(cluster, 1, "trusted", 1)?;
+    for (setting, image) in [("managers", "untrusted"), ("off", "trusted")] {
+        swarm_stdout(cluster, &format!("update --image-sharing={setting}"))?;
+        // Docker's client does not know the setting, and must not reset it.
+        let script = format!(
+            "$DOCKER swarm update --task-history-limit 4; $DOCKER service create -d --name {image} --constraint node.hostname==h3 {image}"
+        );
+        let created = sh(cluster, 1, &script)?;
+        ensure!(created.stderr.contains("could not be accessed on a registry"), "{created}");
+        wait_for_error(cluster, image, &format!("No such image: {image}:latest"))?;
+    }
+    swarm_stdout(cluster, "update --image-sharing=managers")?;
+    wait_for_version(cluster, "trusted", 1, 1)?;
+    swarm_stdout(cluster, "update --image-sharing=on")?;
+    remove(cluster, &["untrusted", "trusted"])
+}
+
+fn one_node_pulls(cluster: &Cluster) -> Result<()> {
+    let registry = Registry::start(cluster)?;
+    registry.push_images(cluster)?;
+    build(cluster, 2, "pushed", 1)?;
+    let (image, login) = (registry::image(cluster, "shared"), cluster.host(1).dir().join("login"));
+    let script = format!("$DOCKER tag pushed {image}; $DOCKER --config {} push {image}; $DOCKER rmi pushed {image}", login.display());
+    sh(cluster, 2, &script)?.ok()?;
+    swarm_stdout(cluster, "update --share-pulled-images=on")?;
+    let log = cluster.host(1).dir().join("registry/log");
+    let earlier_bytes = fs::read_to_string(&log)?.len();
+    registry::with_login(cluster, &format!("service create -d --name pulled --mode global --with-registry-auth {image}"))?.ok()?;
+    wait_for_version(cluster, "pulled", 3, 1)?;
+    let log = fs::read_to_string(&log)?.split_off(earlier_bytes);
+    let size = |line: &str| line.split("HTTP/1.1\" 200 ").nth(1)?.split(' ').next()?.parse::<u64>().ok();
+    let sent: u64 = log.lines().filter(|line| line.contains("\"GET ")).filter_map(size).sum();
+    ensure!((6_000_000..9_000_000).contains(&sent), "the registry sent {sent} bytes: {log}");
+    swarm_stdout(cluster, "update --share-pulled-images=off")?;
+    remove(cluster, &["pulled"])
+}
+
+/// At this rate a layer takes a minute, so the faults hit the middle of a transfer.
+fn throttle(cluster: &Cluster, number: u8, is_slow: bool) -> Result<()> {
+    let change = if is_slow { "add dev eth0 root tbf rate 400kbit burst 20kb latency 200ms" } else { "del dev eth0 root" };
+    cluster.host(number).sh(&format!("tc qdisc {change}"))?.ok().map(drop)
+}
+
+fn wait_for_progress(cluster: &Cluster, service: &str, expected: &str) -> Result<()> {
+    cluster.until(expected, LONG_TIMEOUT, || {
+        let messages: Vec<_> = cluster.tasks(service)?.iter().filter_map(|task| text_at(task, "/Status/Message")).collect();
+        ensure!(messages.iter().any(|message| message.starts_with(expected) && message.ends_with(" MB")), "{messages:?}");
+        Ok(())
+    })
+}
+
+fn transfers_survive_faults(cluster: &Cluster) -> Result<()> {
+    let create = |name: &str, image: &str, host: &str| {
+        swarm_stdout(
+            cluster,
+            &format!("service create -d --name {name} --restart-condition none --constraint node.hostname=={host} {image}"),
+        )
+    };
+    for image in ["slow", "lost"] {
+        build(cluster, 2, image, 1)?;
+    }
+    throttle(cluster, 2, true)?;
+    create("first", "slow", "h3")?;
+    wait_for_progress(cluster, "first", "fetching slow from h2: ")?;
+    cluster.agent(1).manager().context("no manager")?.kill()?;
+    throttle(cluster, 2, false)?;
+    wait_for_version(cluster, "first", 1, 1)?;
+    cluster.wait_ready(1, 2)?;
+
+    // One of the two sources of `slow` is cut off, which is the only source of `lost`.
+    [2, 3].into_iter().try_for_each(|number| throttle(cluster, number, true))?;
+    create("second", &image_of(cluster, "first")?, "h1")?;
+    create("third", "lost", "h1")?;
+    wait_for_progress(cluster, "second", "fetching slow from h2, h3: ")?;
+    wait_for_progress(cluster, "third", "fetching lost from h2: ")?;
+    cluster.host(2).disconnect()?;
+    [2, 3].into_iter().try_for_each(|number| throttle(cluster, number, false))?;
+    wait_for_version(cluster, "second", 1, 1)?;
+    wait_for_error(cluster, "third", "fetch from h2 failed: node h2 ")?;
+    expect_stdout(sh(cluster, 1, "$DOCKER images -q lost")?, "")?;
+    cluster.host(2).reconnect()?;
+    cluster.wait_ready(1, 2)?;
+    remove(cluster, &["first", "second", "third"])
+}
+
+fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
+    let deploy = || swarm_stdout(cluster, "service update -d --update-parallelism 0 --image moved moved");
+    build(cluster, 1, "moved", 1)?;
+    swarm_stdout(cluster, "service create -d --name moved --constraint node.hostname==h3 moved")?;
+    build(cluster, 2, "moved", 2)?;
+    deploy()?;
+    wait_for_version(cluster, "moved", 1, 2)?;
+    let pinned = image_of(cluster, "moved")?;
+    cluster.agent(2).stop()?;
+    deploy()?;
+    ensure!(image_of(cluster, "moved")? == pinned, "the silent builder changed the image");
+    cluster.agent(2).start_again()?;
+    cluster.until("the session of the builder", LONG_TIMEOUT, || {
+        sh(cluster, 1, "DOCKER_HOST=unix:///run/swarm/cluster.sock $DOCKER images -f label=com.docker.swarm.node.name=h2")?.ok()
+    })?;
+    sh(cluster, 1, "$DOCKER tag moved moved:backup")?.ok()?;
+    deploy()?;
+    ensure!(image_of(cluster, "moved")? == pinned, "another tag changed the image");
+    remove(cluster, &["moved"])
+}
+
+fn old_images_are_removed(cluster: &Cluster) -> Result<()> {
+    let mut digests = Vec::new();
+    for version in 1..=3 {
+        build(cluster, 1, "aging", version)?;
+        let command = if version == 1 { "create --name aging --replicas 3" } else { "update --update-parallelism 0 --image aging" };
+        swarm_stdout(cluster, &format!("service {command} -d aging"))?;
+        wait_for_version(cluster, "aging", 3, version)?;
+        digests.push(format!("pinned-{}", image_of(cluster, "aging")?.rsplit(':').next().unwrap_or_default()));
+    }
+    let mut kept = digests.split_off(1);
+    kept.sort();
+    for number in [2, 3] {
+        build(cluster, number, "fresh", 1)?;
+        expect_stdout(sh(cluster, number, "$DOCKER container prune -f >/dev/null; $DOCKER images -q aging | wc -l")?, "3")?;
+        fs::write(cluster.host(number).dir().join("agent.toml"), "image-gc-threshold = 1")?;
+        cluster.agent(number).restart()?;
+        cluster.until("only the current and the previous image", LONG_TIMEOUT, || {
+            expect_stdout(sh(cluster, number, "$DOCKER images --format '{{.Tag}}' aging | sort")?, &kept.join("\n"))
+        })?;
+        expect_stdout(sh(cluster, number, "$DOCKER images -q fresh | wc -l")?, "1")?;
+    }
+    Ok(())
+}
