@@ -26,6 +26,8 @@ use tokio_rustls::TlsConnector;
 /// The HTTP/2 flow-control windows between managers. They are fixed, because hyper's adaptive windows add a ping to every message.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The largest HTTP/2 frame that a node or a manager accepts. Each frame of a file or an image costs a wake-up on every hop.
+pub const DATA_FRAME_BYTES_MAX: u32 = 128 << 10;
 /// Applies to the TCP handshake and to the TLS handshake separately.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The manager may have to forward the request to the leader and wait for a commit.
@@ -95,6 +97,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
             .keep_alive_while_idle(options.is_pooled)
             .initial_stream_window_size(options.is_pooled.then_some(STREAM_WINDOW_BYTES))
             .initial_connection_window_size(options.is_pooled.then_some(CONNECTION_WINDOW_BYTES))
+            .max_frame_size(DATA_FRAME_BYTES_MAX)
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|cause| RpcError::broken(addr, &cause))?;

@@ -6,5 +6,5 @@
 mod connection;
 mod error;
 
-pub use connection::{CONNECTION_WINDOW_BYTES, ConnectOptions, Connection, STREAM_WINDOW_BYTES, read_response};
+pub use connection::{CONNECTION_WINDOW_BYTES, ConnectOptions, Connection, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES, read_response};
 pub use error::RpcError;

@@ -23,7 +23,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::Peer;
-use swarm_rpc::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use swarm_rpc::{CONNECTION_WINDOW_BYTES, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -145,6 +145,7 @@ impl Server {
             .keep_alive_timeout(PING_TIMEOUT)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)
+            .max_frame_size(peer.identity().map(|_| DATA_FRAME_BYTES_MAX))
             .max_pending_accept_reset_streams(matches!(peer, Peer::Manager(_)).then_some(CANCELLED_CALLS_MAX))
             .max_concurrent_streams(streams_max);
         if matches!(peer, Peer::Manager(_)) {
