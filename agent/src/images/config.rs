@@ -1,8 +1,8 @@
 //! The config of an image. Its digest is the only name of an image that all engines share.
 
 use super::ImageError;
+use ring::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, de::Error as _};
-use sha2::{Digest as _, Sha256};
 use swarm_protocol::images::{ImageManifest, ImageName};
 
 /// Far above the 125 layers that overlayfs mounts.
@@ -58,11 +58,11 @@ pub(super) fn diff_ids(config: &str) -> Result<Vec<String>, serde_json::Error> {
 }
 
 pub(super) fn digest_of(bytes: &[u8]) -> String {
-    format_digest(Sha256::new_with_prefix(bytes))
+    format_digest(digest(&SHA256, bytes))
 }
 
-pub(super) fn format_digest(hasher: Sha256) -> String {
-    hasher.finalize().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+pub(super) fn format_digest(digest: Digest) -> String {
+    digest.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
 }
 
 pub(super) fn hex_of(digest: &str) -> &str {

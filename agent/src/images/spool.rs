@@ -2,7 +2,7 @@
 
 use super::config::{Layer, format_digest};
 use bytes::Bytes;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 use std::{
     fs::File,
     io::{self, BufWriter, Read, Write},
@@ -28,7 +28,8 @@ pub(super) struct LayerFile {
 impl LayerFile {
     /// Stores `content` in `dir`, and computes its digest. Blocks.
     pub(super) fn create(dir: &Path, mut content: impl Read) -> io::Result<Self> {
-        let (mut file, mut hasher, mut size, mut chunk) = (tempfile::tempfile_in(dir)?, Sha256::new(), 0, Vec::with_capacity(CHUNK_BYTES));
+        let (mut file, mut hasher, mut size, mut chunk) =
+            (tempfile::tempfile_in(dir)?, Context::new(&SHA256), 0, Vec::with_capacity(CHUNK_BYTES));
         while (&mut content).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
             if DiskUsage::of(dir)?.available_bytes < FREE_BYTES_MIN {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{} has no space for the image's layers", dir.display())));
@@ -38,7 +39,7 @@ impl LayerFile {
             size += chunk.len() as u64;
             chunk.clear();
         }
-        Ok(Self { layer: Layer { diff_id: format_digest(hasher), size }, file: Arc::new(file), position: 0 })
+        Ok(Self { layer: Layer { diff_id: format_digest(hasher.finish()), size }, file: Arc::new(file), position: 0 })
     }
 }
 
