@@ -36,9 +36,21 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
     time(2, &format!("$DOCKER exec {id} truncate -s {megabytes}000000 /data"))?;
     let copy = format!("$DOCKER cp {id}:/data - >/dev/null");
-    let (local_copy, remote_copy) = (time(2, &copy)?, time(1, &copy)?);
-    let tcp = time_tcp_stream(&cluster, megabytes)?;
+    let local_copy = time(2, &copy)?;
     let rate = |time: Duration| format!("{:.0} MB/s", f64::from(megabytes) / time.as_secs_f64());
+    let measure_copy = |link: &str| -> Result<Measurement> {
+        let (remote_copy, tcp) = (time(1, &copy)?, time_tcp_stream(&cluster, megabytes)?);
+        Ok(Measurement {
+            label: format!("`cp` of {megabytes} MB, {link}"),
+            ours: format!("{}; {} on its own host; TCP {}", rate(remote_copy), rate(local_copy), rate(tcp)),
+            target: "≥ 70 % of TCP".to_owned(),
+            reached: Some(remote_copy.mul_f64(0.7) <= tcp),
+            ..Measurement::default()
+        })
+    };
+    let unlimited = measure_copy("link without a limit")?;
+    time(2, "tc qdisc add dev eth0 root tbf rate 1gbit burst 1mb latency 20ms")?;
+    let gigabit = measure_copy("1 Gbit/s")?;
     Ok(vec![
         Measurement {
             label: "`exec true`, median".to_owned(),
@@ -47,13 +59,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             reached: Some(remote <= local.mul_f64(1.3) + Duration::from_millis(5)),
             ..Measurement::default()
         },
-        Measurement {
-            label: format!("`cp` of {megabytes} MB"),
-            ours: format!("{}; {} on its own host; TCP {}", rate(remote_copy), rate(local_copy), rate(tcp)),
-            target: "≥ 70 % of TCP".to_owned(),
-            reached: Some(remote_copy.mul_f64(0.7) <= tcp),
-            ..Measurement::default()
-        },
+        unlimited,
+        gigabit,
     ])
 }
 

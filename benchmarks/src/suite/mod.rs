@@ -8,11 +8,13 @@ mod failover;
 mod hollow;
 mod host_gone;
 mod idle;
+mod images;
 mod logs;
 mod ls;
 mod metrics;
 mod network;
 mod place;
+mod ps;
 mod rules;
 mod stack;
 mod start;
@@ -43,6 +45,8 @@ pub const BENCHMARKS: &[Benchmark] = &[
     ls::BENCHMARK,
     logs::BENCHMARK,
     exec::BENCHMARK,
+    images::BENCHMARK,
+    ps::BENCHMARK,
     backup::BENCHMARK,
     metrics::BENCHMARK,
 ];

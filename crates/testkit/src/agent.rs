@@ -31,6 +31,8 @@ pub struct AgentOptions {
     pub hostname: Option<String>,
     /// Engine labels, as `key=value`.
     pub labels: Vec<String>,
+    /// The address of the engine. The default is the host's.
+    pub docker_host: Option<String>,
     pub extra_args: Vec<String>,
     pub env: Vec<(String, String)>,
     /// The directory of `swarm-agent` and `swarm-manager`. The default is [`bin_dir`].
@@ -39,7 +41,15 @@ pub struct AgentOptions {
 
 impl Default for AgentOptions {
     fn default() -> Self {
-        Self { name: "swarm".to_owned(), hostname: None, labels: Vec::new(), extra_args: Vec::new(), env: Vec::new(), bin_dir: None }
+        Self {
+            name: "swarm".to_owned(),
+            hostname: None,
+            labels: Vec::new(),
+            docker_host: None,
+            extra_args: Vec::new(),
+            env: Vec::new(),
+            bin_dir: None,
+        }
     }
 }
 
@@ -113,7 +123,7 @@ impl AgentProcess {
         command
             .arg("--state-dir")
             .arg(self.state_dir())
-            .args(["--host", &self.url(), "--docker-host", &self.host.docker_url()])
+            .args(["--host", &self.url(), "--docker-host", &self.options.docker_host.clone().unwrap_or_else(|| self.host.docker_url())])
             .arg("--manager-bin")
             .arg(bin_dir.join("swarm-manager"));
         if let Some(hostname) = &self.options.hostname {

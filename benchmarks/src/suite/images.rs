@@ -1,0 +1,108 @@
+//! Measures how long an image takes to other nodes, beside `docker save | docker load` and beside a registry.
+
+use crate::benchmark::{Benchmark, Options, median, seconds};
+use crate::report::Measurement;
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+use swarm_testkit::{Cluster, Request, run_with_timeout};
+
+pub(super) const BENCHMARK: Benchmark = Benchmark { name: "images", title: "Images from node to node", run };
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LAYERS: u32 = 5;
+const RECEIVERS: [u8; 3] = [2, 3, 4];
+
+/// The manager's host builds. The registry delivers to a fifth host, because an engine that has loaded a layer would pull it again.
+fn run(options: Options) -> Result<Vec<Measurement>> {
+    let (megabytes, rounds) = if options.quick { (100, 3) } else { (500, 5) };
+    let cluster = Cluster::up(5)?.form(1, 3)?;
+    let sh = |script: &str| -> Result<Duration> {
+        let mut command = cluster.host(1).command("bash");
+        command.env("DOCKER_HOST", cluster.host(1).docker_url()).env("FIFTH", cluster.host(5).docker_url()).env("DOCKER_BUILDKIT", "0");
+        command.args(["-ec", &format!("set -o pipefail; cd {}; {script}", cluster.host(1).dir().display())]);
+        let started_at = Instant::now();
+        run_with_timeout(command, TIMEOUT, None)?.ok()?;
+        Ok(started_at.elapsed())
+    };
+    let build_base = |name: &str| {
+        sh(&format!(
+            "rm -rf base; mkdir base; cd base; echo 'FROM swarm-test/sleep' >Dockerfile
+            for n in $(seq {LAYERS}); do head -c {}000000 /dev/urandom >$n; echo COPY $n / >>Dockerfile; done; docker build -qt {name} .; sync",
+            megabytes / LAYERS
+        ))
+    };
+    build_base("single")?;
+    let to_one = deliver(&cluster, "single", &RECEIVERS[..1])?;
+    let piped = sh("sync; docker save single | docker -H $FIFTH load")?;
+    let urls = RECEIVERS.map(|number| cluster.host(number).docker_url()).join(" ");
+    build_base("file")?;
+    sh("docker save -o file.tar file; sync")?;
+    let engines_alone = sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
+    build_base("base")?;
+    let to_three = deliver(&cluster, "base", &RECEIVERS)?;
+
+    let address = format!("{}:5000", cluster.host(1).ip());
+    let dir = cluster.host(1).dir();
+    let config = json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": dir.join("registry")}}, "http": {"addr": address}});
+    std::fs::write(dir.join("registry.yml"), config.to_string())?;
+    let mut registry = cluster.host(1).command("docker-registry");
+    // The process ends with its host.
+    registry.arg("serve").arg(dir.join("registry.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("docker-registry")?;
+    cluster.until("the registry", TIMEOUT, || cluster.host(1).connect((cluster.host(1).ip(), 5000), TIMEOUT))?;
+    let push_and_pull =
+        |name| sh(&format!("docker tag {name} {address}/app; docker push -q {address}/app; docker -H $FIFTH pull -q {address}/app"));
+    push_and_pull("base")?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        sh(
+            "mkdir -p top; cd top; head -c 1000000 /dev/urandom >top; printf 'FROM base\\nCOPY top /' >Dockerfile; docker build -qt top .; sync",
+        )?;
+        ours.push(deliver(&cluster, "top", &RECEIVERS[..1])?);
+        theirs.push(push_and_pull("top")?);
+    }
+    let (ours, theirs) = (median(&ours), median(&theirs));
+    Ok(vec![
+        Measurement {
+            label: format!("{megabytes} MB to three nodes"),
+            ours: format!(
+                "{}; three `load` of a file alone {}; to one {}; `save` into `load` to one {}",
+                seconds(to_three),
+                seconds(engines_alone),
+                seconds(to_one),
+                seconds(piped)
+            ),
+            target: "≤ 1.5 × `save` into `load`".to_owned(),
+            reached: Some(to_three <= piped.mul_f64(1.5)),
+            ..Measurement::default()
+        },
+        Measurement {
+            label: "a new top layer of 1 MB to one node, median".to_owned(),
+            ours: format!("{}; push and pull {}", seconds(ours), seconds(theirs)),
+            target: "≤ push and pull".to_owned(),
+            reached: Some(ours <= theirs),
+            ..Measurement::default()
+        },
+    ])
+}
+
+/// Times a `service create` until the engines of the hosts have the image.
+fn deliver(cluster: &Cluster, image: &str, hosts: &[u8]) -> Result<Duration> {
+    let id = cluster.host(1).docker(&["inspect", "--format", "{{.Id}}", image])?.ok()?;
+    let constraint = if hosts.len() == 1 { "node.hostname==h2" } else { "node.role==worker" };
+    let started_at = Instant::now();
+    cluster.swarm(1, &["service", "create", "-d", "--name", "app", "--mode", "global", "--constraint", constraint, image])?.ok()?;
+    for number in hosts {
+        while cluster.host(*number).docker_api(&Request::get(&format!("/images/{id}/json")))?.status != 200 {
+            ensure!(started_at.elapsed() < TIMEOUT, "h{number} lacks the image\n{}", cluster.logs());
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+    let time = started_at.elapsed();
+    cluster.wait_running("app", hosts.len(), TIMEOUT)?;
+    cluster.swarm(1, &["service", "rm", "app"])?.ok()?;
+    cluster.until("no container", TIMEOUT, || cluster.containers("app")?.is_empty().then_some(()).context("one runs"))?;
+    Ok(time)
+}
