@@ -35,6 +35,7 @@ pub struct Managers {
 pub struct Manager {
     dir: PathBuf,
     addr: SocketAddr,
+    arguments: Vec<String>,
     child: Child,
 }
 
@@ -81,7 +82,7 @@ impl Managers {
                 arguments.extend(["--join".to_owned(), first.addr.to_string()]);
             }
         }
-        let mut manager = Manager { child: spawn(&dir, &arguments)?, dir, addr };
+        let mut manager = Manager { child: spawn(&dir, &arguments)?, dir, addr, arguments };
         manager.wait_ready().await?;
         Ok(manager)
     }
@@ -104,6 +105,12 @@ impl Managers {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         bail!("no manager leads")
+    }
+
+    /// Returns a manager that does not lead.
+    pub async fn follower(&mut self) -> Result<&mut Manager> {
+        let leader = self.leader().await?.addr;
+        self.members.iter_mut().find(|member| member.addr != leader).context("the leader is the only manager")
     }
 }
 
@@ -129,6 +136,18 @@ impl Manager {
     pub async fn join_token(&self, role: &str) -> Result<String> {
         let swarm = Api::connect(&self.socket()).await?.get("/swarm").await?;
         Ok(swarm["JoinTokens"][role].as_str().context("no join token")?.to_owned())
+    }
+
+    pub fn kill(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
+    /// Starts a killed manager on its state and waits until it is ready.
+    pub async fn restart(&mut self) -> Result<()> {
+        self.child = spawn(&self.dir, &self.arguments)?;
+        self.wait_ready().await
     }
 
     async fn status(&self) -> Result<Value> {
@@ -159,8 +178,7 @@ impl Manager {
 impl Drop for Manager {
     fn drop(&mut self) {
         // The process may have exited already.
-        drop(self.child.kill());
-        drop(self.child.wait());
+        drop(self.kill());
     }
 }
 

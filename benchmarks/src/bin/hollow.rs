@@ -3,7 +3,7 @@
 //! Each argument is the `NODES:TASKS` of one run. `swarm-manager` must be built too.
 
 use anyhow::{Context, Result};
-use swarm_benchmarks::{hollow, usage::mb};
+use swarm_benchmarks::{hollow, report::table, suite::hollow_lines};
 
 fn main() -> Result<()> {
     let mut runs: Vec<String> = std::env::args().skip(1).collect();
@@ -15,17 +15,7 @@ fn main() -> Result<()> {
     for pair in runs {
         let (nodes, tasks) = pair.split_once(':').context("a run is NODES:TASKS")?;
         let report = runtime.block_on(hollow::run(nodes.parse()?, tasks.parse()?, |what| eprintln!("{what}")))?;
-        println!(
-            "{nodes} nodes, {tasks} tasks: joined {:.1?}, running {:.1?}, gone {:.1?}; largest manager {}, managers' CPU {:.1?}, \
-             nodes' CPU {:.1?}, managers idle {:.2} cores",
-            report.join_time,
-            report.running,
-            report.removal_time,
-            mb(report.rss_max),
-            report.cpu,
-            report.cpu_nodes,
-            report.cpu_idle
-        );
+        println!("{}", table(&hollow_lines(&report)));
     }
     Ok(())
 }

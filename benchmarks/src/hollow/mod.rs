@@ -5,11 +5,11 @@
 
 mod run;
 
-pub use run::{RunReport, run};
+pub use run::{Cost, RunReport, run};
 
 use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use swarm_agent::{
     executor::fake::FakeEngine,
     network::NetworkConfig,
@@ -69,14 +69,17 @@ impl HollowNodes {
             nodes.push(Node::start(identity??, number).await?);
         }
         let joined = Self { nodes };
-        tokio::time::timeout(JOIN_TIMEOUT, joined.until_open()).await.context("not all nodes got a session in time")??;
+        joined.wait_for_sessions(None).await?;
         Ok(joined)
     }
 
-    /// Waits until every node has an open session.
-    async fn until_open(&self) -> Result<()> {
+    /// Waits until every node has an open session with a manager other than `except`.
+    async fn wait_for_sessions(&self, except: Option<SocketAddr>) -> Result<()> {
+        let (except, deadline) = (except.map(|addr| addr.to_string()), tokio::time::Instant::now() + JOIN_TIMEOUT);
         for node in &self.nodes {
-            node.state.clone().wait_for(|s| s.manager.is_some()).await.context("a session stopped permanently")?;
+            let mut state = node.state.clone();
+            let opened = tokio::time::timeout_at(deadline, state.wait_for(|s| s.manager.is_some() && s.manager != except));
+            opened.await.context("not all nodes got a session in time")?.context("a session stopped permanently")?;
         }
         Ok(())
     }

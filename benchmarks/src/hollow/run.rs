@@ -1,10 +1,12 @@
-//! Measures one run: the nodes join, a service is created, all its tasks are reported running, and the service is removed.
+//! Measures one run: the nodes join, a service starts, its tasks are listed, a node changes, a manager restarts, and the service is
+//! removed.
 
 use super::HollowNodes;
 use crate::{api::Api, managers::Managers, usage::ResourceUsage};
 use anyhow::{Context, Result, ensure};
 use http::Method;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::json;
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -15,87 +17,102 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the CPU use of the idle cluster is measured.
 const IDLE: Duration = Duration::from_secs(10);
+/// Linux counts CPU time in hundredths of a second, so a single change is too small to measure.
+const NODE_CHANGES: u32 = 1000;
+/// The tasks of the node `hollow-0`. Listing them costs the same in a cluster of any size.
+const TASKS_OF_FIRST_NODE: &str = "/tasks?filters=%7B%22node%22%3A%5B%22hollow-0%22%5D%7D";
 
 #[derive(Debug, Clone)]
 pub struct RunReport {
     pub nodes: usize,
     pub tasks: usize,
     /// Until every node had joined and opened its session.
-    pub join_time: Duration,
+    pub join: Cost,
     /// From the creation of the service until all tasks were reported running.
-    pub running: Duration,
-    /// From the removal of the service until no task was left.
-    pub removal_time: Duration,
-    /// The peak resident memory of the largest manager, in bytes.
-    pub rss_max: u64,
-    /// The CPU time of all managers while the tasks started.
-    pub cpu: Duration,
+    pub start: Cost,
     /// The CPU time of this process, which runs the nodes, while the tasks started.
     pub cpu_nodes: Duration,
+    /// The peak resident memory of the largest manager until all tasks ran, in bytes.
+    pub rss_running: u64,
+    /// The same after one client has listed all tasks.
+    pub rss_listed: u64,
     /// The cores that all managers together use in an idle cluster.
     pub cpu_idle: f64,
+    /// The CPU time of all managers for one change of a node's availability, without their idle use.
+    pub cpu_node_change: Duration,
+    /// From the start of a killed follower until it served a read. The CPU time is that of the follower alone.
+    pub restart: Cost,
+    /// From the removal of the service until no task was left.
+    pub removal: Cost,
+}
+
+/// The duration of a step, and the CPU time that the managers used in it.
+#[derive(Debug, Clone, Copy)]
+pub struct Cost {
+    pub time: Duration,
+    pub cpu: Duration,
 }
 
 /// Runs `tasks` tasks on `nodes` hollow nodes with three managers. `progress` receives status lines.
 pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<RunReport> {
-    let managers = Managers::start(3).await?;
-    let started_at = Instant::now();
-    let hollow = HollowNodes::join(&managers, nodes).await?;
-    let join_time = started_at.elapsed();
-    progress(&format!("{nodes} nodes have sessions after {join_time:.1?}"));
+    let mut managers = Managers::start(3).await?;
+    let (hollow, join) = measure(&managers, HollowNodes::join(&managers, nodes)).await?;
+    progress(&format!("{nodes} nodes have sessions: {join:.1?}"));
     let leader = managers.leader().await?.socket();
-    let service = json!({
-        "Name": "hollow",
-        "TaskTemplate": {"ContainerSpec": {"Image": "hollow"}},
-        "Mode": {"Replicated": {"Replicas": tasks}},
-    });
-    let (cpu_before, own_before) = (cpu(&managers)?, ResourceUsage::of(std::process::id())?.cpu);
-    let started_at = Instant::now();
-    Api::connect(&leader).await?.post("/services/create", &service).await?;
-    until(&leader, &progress, |running, _| running == tasks).await.context("not all tasks run")?;
-    let running = started_at.elapsed();
-    let (cpu_after, own_after) = (cpu(&managers)?, ResourceUsage::of(std::process::id())?.cpu);
-    progress(&format!("{tasks} tasks run after {running:.1?}"));
+    let own_before = ResourceUsage::of(std::process::id())?.cpu;
+    let ((), start) = measure(&managers, start_service(&leader, tasks, &progress)).await?;
+    let (cpu_nodes, rss_running) = (ResourceUsage::of(std::process::id())?.cpu - own_before, rss_max(&managers)?);
+    progress(&format!("{tasks} tasks run: {start:.1?}, {rss_running} bytes"));
+
+    let cpu_before = cpu(&managers)?;
     tokio::time::sleep(IDLE).await;
-    let cpu_idle = (cpu(&managers)? - cpu_after).as_secs_f64() / IDLE.as_secs_f64();
+    let cpu_idle = (cpu(&managers)? - cpu_before).as_secs_f64() / IDLE.as_secs_f64();
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
-    let started_at = Instant::now();
-    Api::connect(&leader).await?.send(Method::DELETE, "/services/hollow", Vec::new()).await?;
-    until_empty(&leader).await?;
-    let removal_time = started_at.elapsed();
-    progress(&format!("all tasks are removed after {removal_time:.1?}"));
-    let rss = managers.members().iter().map(|m| Ok(ResourceUsage::of(m.pid())?.rss_max)).collect::<Result<Vec<_>>>()?;
-    Ok(RunReport {
-        nodes,
-        tasks,
-        join_time,
-        running,
-        removal_time,
-        rss_max: rss.into_iter().max().unwrap_or(0),
-        cpu: cpu_after - cpu_before,
-        cpu_nodes: own_after - own_before,
-        cpu_idle,
-    })
+    let ((), changes) = measure(&managers, change_node(&leader)).await?;
+    let cpu_node_change = changes.cpu.saturating_sub(changes.time.mul_f64(cpu_idle)) / NODE_CHANGES;
+    progress(&format!("a node changed {NODE_CHANGES} times: {changes:.1?}"));
+    let (listed, listing) = measure(&managers, count_tasks(&leader, "/tasks")).await?;
+    let rss_listed = rss_max(&managers)?;
+    progress(&format!("{listed} tasks are listed: {listing:.1?}, {rss_listed} bytes"));
+
+    let restart = restart_follower(&mut managers, &hollow).await?;
+    progress(&format!("a follower has restarted: {restart:.1?}"));
+    let ((), removal) = measure(&managers, remove_service(&leader)).await?;
+    progress(&format!("all tasks are removed: {removal:.1?}"));
+    Ok(RunReport { nodes, tasks, join, start, cpu_nodes, rss_running, rss_listed, cpu_idle, cpu_node_change, restart, removal })
+}
+
+async fn measure<T>(managers: &Managers, step: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
+    let (started_at, cpu_before) = (Instant::now(), cpu(managers)?);
+    let output = step.await?;
+    Ok((output, Cost { time: started_at.elapsed(), cpu: cpu(managers)? - cpu_before }))
 }
 
 fn cpu(managers: &Managers) -> Result<Duration> {
     managers.members().iter().map(|m| Ok(ResourceUsage::of(m.pid())?.cpu)).sum()
 }
 
-/// Waits until `done` accepts the numbers of running and desired tasks.
-async fn until(socket: &Path, progress: &impl Fn(&str), done: impl Fn(usize, usize) -> bool) -> Result<()> {
+fn rss_max(managers: &Managers) -> Result<u64> {
+    managers.members().iter().try_fold(0, |largest, m| Ok(ResourceUsage::of(m.pid())?.rss_max.max(largest)))
+}
+
+/// Creates the service and waits until all its tasks are reported running.
+async fn start_service(socket: &Path, tasks: usize, progress: &impl Fn(&str)) -> Result<()> {
     let mut api = Api::connect(socket).await?;
-    let started_at = Instant::now();
-    let mut reported_at = Instant::now();
+    let service = json!({
+        "Name": "hollow",
+        "TaskTemplate": {"ContainerSpec": {"Image": "hollow"}},
+        "Mode": {"Replicated": {"Replicas": tasks}},
+    });
+    api.post("/services/create", &service).await?;
+    let (started_at, mut reported_at) = (Instant::now(), Instant::now());
     loop {
         let services = api.get("/v1.41/services?status=true").await?;
-        let status = &services[0]["ServiceStatus"];
-        let count = |name: &str| status[name].as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or(0);
-        let (running, desired) = (count("RunningTasks"), count("DesiredTasks"));
-        if done(running, desired) {
+        let running = services[0]["ServiceStatus"]["RunningTasks"].as_u64().unwrap_or(0);
+        if running == tasks as u64 {
             return Ok(());
         }
-        ensure!(started_at.elapsed() < TIMEOUT, "{running} of {desired} tasks run after {TIMEOUT:?}");
+        ensure!(started_at.elapsed() < TIMEOUT, "{running} of {tasks} tasks run after {TIMEOUT:?}");
         if reported_at.elapsed() > Duration::from_secs(2) {
             progress(&format!("{running} tasks run after {:.1?}", started_at.elapsed()));
             reported_at = Instant::now();
@@ -104,18 +121,46 @@ async fn until(socket: &Path, progress: &impl Fn(&str), done: impl Fn(usize, usi
     }
 }
 
-async fn until_empty(socket: &Path) -> Result<()> {
+/// Pauses and activates one node in turn. Its tasks stay where they are.
+async fn change_node(socket: &Path) -> Result<()> {
     let mut api = Api::connect(socket).await?;
-    let started_at = Instant::now();
-    loop {
-        let requested_at = Instant::now();
-        let tasks = api.get("/tasks").await?;
-        let left = tasks.as_array().map_or(0, Vec::len);
-        if left == 0 {
-            return Ok(());
-        }
-        ensure!(started_at.elapsed() < TIMEOUT, "{left} tasks are left, as {}", tasks.get(0).unwrap_or(&Value::Null));
-        // Listing so many tasks loads the manager. The pause keeps that load out of the measurement.
-        tokio::time::sleep(POLL_INTERVAL.max(requested_at.elapsed() * 10)).await;
+    let node = api.get("/nodes/hollow-0").await?;
+    let path = format!("/nodes/{}", node["ID"].as_str().context("the node has no id")?);
+    for availability in ["pause", "active"].into_iter().cycle().take(NODE_CHANGES as usize) {
+        let node = api.get(&path).await?;
+        let spec = json!({"Role": "worker", "Availability": availability});
+        api.post(&format!("{path}/update?version={}", node["Version"]["Index"]), &spec).await?;
     }
+    Ok(())
+}
+
+/// The nodes move to the other managers first, so that their handshakes stay out of the measurement.
+async fn restart_follower(managers: &mut Managers, hollow: &HollowNodes) -> Result<Cost> {
+    let follower = managers.follower().await?;
+    follower.kill()?;
+    hollow.wait_for_sessions(Some(follower.addr())).await?;
+    let started_at = Instant::now();
+    follower.restart().await?;
+    Api::connect(&follower.socket()).await?.get("/services").await?;
+    Ok(Cost { time: started_at.elapsed(), cpu: ResourceUsage::of(follower.pid())?.cpu })
+}
+
+/// Removes the service and waits until no task is left.
+async fn remove_service(socket: &Path) -> Result<()> {
+    Api::connect(socket).await?.send(Method::DELETE, "/services/hollow", Vec::new()).await?;
+    let started_at = Instant::now();
+    // Listing all tasks loads the manager, so that starts only when few are left.
+    for path in [TASKS_OF_FIRST_NODE, "/tasks"] {
+        while let left @ 1.. = count_tasks(socket, path).await? {
+            ensure!(started_at.elapsed() < TIMEOUT, "{path} lists {left} tasks after {TIMEOUT:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+async fn count_tasks(socket: &Path, path: &str) -> Result<usize> {
+    let (status, body) = Api::connect(socket).await?.send(Method::GET, path, Vec::new()).await?;
+    ensure!(status.is_success(), "GET {path}: {status} {}", String::from_utf8_lossy(&body));
+    Ok(serde_json::from_slice::<Vec<IgnoredAny>>(&body)?.len())
 }

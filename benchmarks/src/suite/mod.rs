@@ -22,6 +22,8 @@ mod tables;
 mod update;
 mod writes;
 
+pub use hollow::lines as hollow_lines;
+
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
