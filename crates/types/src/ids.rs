@@ -1,7 +1,7 @@
 //! Defines typed identifiers. Text becomes an id only through `parse`. The caller supplies the random bytes of a new id.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use std::{fmt, str::FromStr};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::{cmp::Ordering, fmt, str::FromStr};
 
 /// The number of characters in an id, as Docker clients print and accept it.
 pub const ID_LEN: usize = 25;
@@ -12,8 +12,24 @@ pub const ID_LEN: usize = 25;
 pub struct InvalidId(pub String);
 
 /// 25 base-36 characters holding 128 random bits, most significant first, padded with zeros.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Base36([u8; ID_LEN]);
+
+/// The order of the texts. One integer comparison nearly always decides it, which is much faster than a call of `memcmp`.
+impl Ord for Base36 {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let head = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
+        head(self).cmp(&head(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for Base36 {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Base36 {
     #[must_use]
@@ -79,8 +95,7 @@ macro_rules! id {
         }
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                let text = std::borrow::Cow::<'de, str>::deserialize(d)?;
-                Self::parse(&text).map_err(D::Error::custom)
+                crate::parse_text::deserialize(d, Self::parse)
             }
         }
     };
@@ -134,5 +149,13 @@ mod tests {
         assert!(TaskId::parse(&"A".repeat(25)).is_err());
         let json = serde_json::to_string(&id).expect("serializes");
         assert_eq!(serde_json::from_str::<TaskId>(&json).expect("reads"), id);
+    }
+
+    #[test]
+    fn ids_have_the_order_of_their_texts() {
+        let with_z_at = |at: usize| TaskId::parse(&format!("{}z{}", "1".repeat(at), "0".repeat(ID_LEN - 1 - at))).expect("is an id");
+        for (a, b) in (0..ID_LEN).flat_map(|a| (0..ID_LEN).map(move |b| (with_z_at(a), with_z_at(b)))) {
+            assert_eq!(a.cmp(&b), a.as_str().cmp(b.as_str()), "{a} and {b}");
+        }
     }
 }

@@ -15,6 +15,7 @@ mod backoff;
 pub mod error_chain;
 pub mod ids;
 mod metadata;
+mod parse_text;
 pub mod text_enum;
 pub mod time;
 

@@ -44,9 +44,7 @@ macro_rules! text_enum {
         }
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                let word = std::borrow::Cow::<'de, str>::deserialize(d)?;
-                if word.is_empty() { return Ok(Self::default()); }
-                word.parse().map_err(serde::de::Error::custom)
+                $crate::parse_text::deserialize(d, |word| if word.is_empty() { Ok(Self::default()) } else { word.parse() })
             }
         }
     };
