@@ -1,6 +1,6 @@
 //! Counts the running, desired and completed tasks of a service for `service ls`.
 
-use swarm_state::{Service, State};
+use swarm_state::{Service, State, TaskClass};
 use swarm_types::{ReplicatedJob, ServiceStatus, TaskState};
 
 #[must_use]
@@ -9,15 +9,15 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let mut desired_count = 0;
     // Only the current iteration of a job counts.
     let iteration = service.job.map(|job| job.job_iteration);
-    for task in state.tasks_of_service(service.id).filter(|task| task.job_iteration == iteration) {
-        let (observed, desired) = (task.status.state, task.desired_state);
+    for (TaskClass { observed, desired, .. }, count) in state.task_counts(service.id).filter(|(class, _)| class.job_iteration == iteration)
+    {
         let should_run = matches!(desired, TaskState::Running | TaskState::Complete);
-        status.running_tasks += u64::from(observed == TaskState::Running && should_run);
-        status.completed_tasks += u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
+        status.running_tasks += count * u64::from(observed == TaskState::Running && should_run);
+        status.completed_tasks += count * u64::from(observed == TaskState::Complete && desired == TaskState::Complete);
         // A job's task that waits for its restart counts as desired.
         let waits = iteration.is_some() && desired < TaskState::Running;
         desired_count +=
-            u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
+            count * u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
     }
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.global.is_some() || mode.global_job.is_some()) {

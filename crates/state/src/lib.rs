@@ -18,9 +18,11 @@ mod name;
 pub mod objects;
 pub mod snapshot;
 pub mod tables;
+mod task_table;
 pub mod view;
 
 pub use apply::{ApplyOutcome, Event};
 pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use objects::*;
 pub use tables::State;
+pub use task_table::TaskClass;

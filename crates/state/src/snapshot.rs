@@ -144,8 +144,6 @@ impl PartialEq for State {
             && self.addresses == other.addresses
             && self.secrets_by_name == other.secrets_by_name
             && self.configs_by_name == other.configs_by_name
-            && self.tasks_by_service == other.tasks_by_service
-            && self.tasks_by_node == other.tasks_by_node
             && self.changed == other.changed
             && self.specs.keys().all(|id| self.spec_uses(*id) == other.spec_uses(*id))
     }

@@ -1,6 +1,8 @@
-//! Stores the objects in tables and maintains the indexes. Iterators yield objects in id order. Lookups by name ignore case.
+//! Stores the objects in tables and maintains the indexes. Lookups by name ignore case.
+//!
+//! Iterators yield tasks in an order that may differ between managers, and all other objects in id order.
 
-use crate::{Cluster, Key, Network, Node, Object, Service, Table, Task, claims, name::NameKey};
+use crate::{Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, name::NameKey, task_table::TaskTable};
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
@@ -18,7 +20,7 @@ pub struct State {
     /// The nodes that have a manager address.
     pub(crate) managers: OrdSet<NodeId>,
     pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
-    pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
+    pub(crate) tasks: TaskTable,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
     pub(crate) secrets: OrdMap<SecretId, Arc<Secret>>,
     pub(crate) configs: OrdMap<ConfigId, Arc<Config>>,
@@ -31,8 +33,6 @@ pub struct State {
     pub(crate) addresses: OrdMap<(NetworkId, IpAddr), Key>,
     pub(crate) secrets_by_name: OrdMap<NameKey, SecretId>,
     pub(crate) configs_by_name: OrdMap<NameKey, ConfigId>,
-    pub(crate) tasks_by_service: OrdMap<ServiceId, OrdSet<TaskId>>,
-    pub(crate) tasks_by_node: OrdMap<NodeId, OrdSet<TaskId>>,
     /// The number of references to each template. A zero entry stays until the template is deleted.
     pub(crate) spec_uses: OrdMap<SpecId, u64>,
     /// Log index of the last change of each table.
@@ -112,17 +112,22 @@ impl State {
 
     /// Returns the tasks of a service, even if the service is deleted.
     pub fn tasks_of_service(&self, id: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks_by_service.get(&id).into_iter().flatten().filter_map(|t| self.tasks.get(t))
+        self.tasks.of_service(id)
+    }
+
+    /// Returns how many tasks of each class a service has. The cost does not depend on the number of tasks.
+    pub fn task_counts(&self, id: ServiceId) -> impl Iterator<Item = (TaskClass, u64)> {
+        self.tasks.counts(id)
     }
 
     /// Includes deleted services.
     pub fn services_with_tasks(&self) -> impl Iterator<Item = ServiceId> {
-        self.tasks_by_service.keys().copied()
+        self.tasks.services()
     }
 
     /// Includes ended tasks.
     pub fn tasks_of_node(&self, id: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks_by_node.get(&id).into_iter().flatten().filter_map(|t| self.tasks.get(t))
+        self.tasks.of_node(id)
     }
 
     #[must_use]
@@ -293,12 +298,12 @@ impl State {
                 old.map(Object::Service)
             }
             Object::Task(new) => {
-                let old = self.tasks.insert(new.id, Arc::clone(&new));
+                let old = self.tasks.insert(&new);
                 self.move_addresses(old.as_deref(), Some(&new));
-                if old.as_ref().map(|o| (o.spec, o.service_id, o.node_id)) != Some((new.spec, new.service_id, new.node_id)) {
-                    self.index_task(&new);
+                if old.as_ref().map(|old| old.spec) != Some(new.spec) {
+                    self.use_spec(new.spec, 1);
                     if let Some(old) = &old {
-                        self.unindex_task(old, Some(&new));
+                        self.use_spec(old.spec, -1);
                     }
                 }
                 old.map(Object::Task)
@@ -330,7 +335,7 @@ impl State {
             Key::Task(id) => {
                 let old = self.tasks.remove(&id)?;
                 self.move_addresses(Some(&old), None);
-                self.unindex_task(&old, None);
+                self.use_spec(old.spec, -1);
                 Some(Object::Task(old))
             }
             Key::Network(id) => {
@@ -391,27 +396,6 @@ impl State {
         let uses = self.spec_uses.entry(id).or_insert(0);
         *uses = uses.checked_add_signed(by).expect("a template is released only after it was referenced");
     }
-
-    fn index_task(&mut self, task: &Task) {
-        self.use_spec(task.spec, 1);
-        if let Some(service) = task.service_id {
-            self.tasks_by_service.entry(service).or_default().insert(task.id);
-        }
-        if let Some(node) = task.node_id {
-            self.tasks_by_node.entry(node).or_default().insert(task.id);
-        }
-    }
-
-    /// Removes the index entries of `old` that `new` does not share.
-    fn unindex_task(&mut self, old: &Task, new: Option<&Task>) {
-        self.use_spec(old.spec, -1);
-        if let Some(service) = old.service_id.filter(|s| new.is_none_or(|n| n.service_id != Some(*s))) {
-            remove_member(&mut self.tasks_by_service, service, old.id);
-        }
-        if let Some(node) = old.node_id.filter(|n| new.is_none_or(|t| t.node_id != Some(*n))) {
-            remove_member(&mut self.tasks_by_node, node, old.id);
-        }
-    }
 }
 
 fn put_named<Id: Ord + Copy>(
@@ -436,13 +420,4 @@ fn delete_named<Id: Ord + Copy>(
     let old = objects.remove(&id)?;
     names.remove(&NameKey::of(&old.spec.name));
     Some(old)
-}
-
-fn remove_member<K: Ord + Copy>(index: &mut OrdMap<K, OrdSet<TaskId>>, key: K, member: TaskId) {
-    if let Some(set) = index.get_mut(&key) {
-        set.remove(&member);
-        if set.is_empty() {
-            index.remove(&key);
-        }
-    }
 }

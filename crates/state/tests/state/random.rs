@@ -136,6 +136,9 @@ fn check_indexes(state: &State) -> Result<(), TestCaseError> {
     for number in 0..6 {
         let of_service: BTreeSet<TaskId> = state.tasks_of_service(id(number)).map(|t| t.id).collect();
         prop_assert_eq!(of_service, by_service.get(&id(number)).cloned().unwrap_or_default());
+        let mut counts: BTreeMap<swarm_state::TaskClass, u64> = BTreeMap::new();
+        state.tasks_of_service(id(number)).for_each(|task| *counts.entry(swarm_state::TaskClass::of(task)).or_default() += 1);
+        prop_assert_eq!(state.task_counts(id(number)).collect::<BTreeMap<_, _>>(), counts);
         let of_node: BTreeSet<TaskId> = state.tasks_of_node(id(number)).map(|t| t.id).collect();
         prop_assert_eq!(of_node, by_node.get(&id(number)).cloned().unwrap_or_default());
         let spec: SpecId = id(number);
