@@ -73,9 +73,11 @@ impl DirtySet {
     }
 
     /// Marks again what a pass could not finish.
-    pub(crate) fn requeue_slots(&mut self, service: ServiceId, dirty: DirtySlots) {
-        let present = self.services.entry(service).or_default();
-        present.all |= dirty.all;
-        present.slots.extend(dirty.slots);
+    pub(crate) fn requeue_slots(&mut self, service: ServiceId, mut dirty: DirtySlots) {
+        // The pass has marked few slots, whereas `dirty` may hold all slots of the service.
+        let marked = self.services.remove(&service).unwrap_or_default();
+        dirty.all |= marked.all;
+        dirty.slots.extend(marked.slots);
+        self.services.insert(service, dirty);
     }
 }

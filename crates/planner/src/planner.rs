@@ -173,8 +173,8 @@ impl Planner {
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
         let mut progress = Progress::Complete;
         let mut reconciled = BTreeSet::new();
-        while let Some((id, dirty)) = pass.dirty_set.take_service_after(reconciled.last().copied()) {
-            progress = reconcile_service(&mut pass, id, &dirty);
+        while let Some((id, mut dirty)) = pass.dirty_set.take_service_after(reconciled.last().copied()) {
+            progress = reconcile_service(&mut pass, id, &mut dirty);
             reconciled.insert(id);
             match progress {
                 Progress::Complete => continue,

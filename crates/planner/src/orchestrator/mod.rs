@@ -22,7 +22,8 @@ use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
 
-pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &DirtySlots) -> Progress {
+/// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
+pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
     let Some(service) = planning.state.service(id) else { return remove_deleted_service(planning, id, dirty) };
     let mode = &service.current.spec.mode;
     let is_global = mode.global.is_some() || mode.global_job.is_some();
@@ -70,12 +71,17 @@ fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> O
     Some(keys)
 }
 
-fn remove_deleted_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &DirtySlots) -> Progress {
+/// Takes each slot out of `dirty`, so that the passes over a large service do not visit the same slots again.
+fn remove_deleted_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
     let mut pass = ServicePass::new(planning, id, false);
-    for key in pass.dirty_keys(dirty) {
+    if dirty.all {
+        *dirty = DirtySlots { all: false, slots: pass.dirty_keys(dirty) };
+    }
+    while let Some(key) = dirty.slots.first().copied() {
         if pass.is_full() {
             return Progress::Partial;
         }
+        dirty.slots.remove(&key);
         pass.remove_all(key);
         orphans::end_lost_tasks(&mut pass, key);
         pass.remove_all(key);

@@ -182,3 +182,16 @@ fn large_changes_take_several_passes_and_lose_nothing() {
     world.settle();
     assert_eq!((world.running("api"), world.state.task_count(), world.state.specs().count()), (100, 100, 1));
 }
+
+#[test]
+fn the_removal_of_a_large_service_survives_plans_that_are_not_stored() {
+    let mut world = World::with_nodes(4).service("web", 2100).settled();
+    world.remove("web");
+    for _ in 0..2 {
+        let unstored = world.plan().plan.changes;
+        assert_eq!(world.plan().plan.changes, unstored);
+        world.commit(swarm_types::Actor::Planner, unstored);
+    }
+    world.settle();
+    assert_eq!(world.state.task_count(), 0);
+}
