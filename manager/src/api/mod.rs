@@ -19,6 +19,7 @@ mod status;
 mod diagnose;
 mod doctor;
 mod events;
+mod json_chunks;
 mod logs;
 mod networks;
 mod nodes;

@@ -1,6 +1,9 @@
 //! Defines the API's errors, and maps them to status codes and messages.
 
-use super::{filters::FilterError, go_json::DecodeError, query::QueryError, resolve::ResolveError, unsupported::UnsupportedFeature};
+use super::{
+    filters::FilterError, go_json::DecodeError, json_chunks::JsonChunks, query::QueryError, resolve::ResolveError,
+    unsupported::UnsupportedFeature,
+};
 use crate::{ca::rotation::RotationError, store::BatchTooLarge};
 use axum::{
     body::Body,
@@ -317,10 +320,26 @@ impl IntoResponse for ApiError {
 pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> Result<Response, ApiError> {
     let mut bytes = serde_json::to_vec(value).map_err(|e| ApiError::Encode(e.to_string()))?;
     bytes.push(b'\n');
-    let mut response = Response::new(Body::from(bytes));
+    Ok(json_response(status, Body::from(bytes)))
+}
+
+/// Responds with a JSON array. A long array is encoded while the client reads it, so it is never in memory as a whole.
+pub(super) fn json_list<T: Serialize>(items: impl Iterator<Item = T> + Send + 'static) -> Result<Response, ApiError> {
+    let mut chunks = JsonChunks::new(items);
+    let first = chunks.next().transpose().map_err(|e| ApiError::Encode(e.to_string()))?.unwrap_or_default();
+    let body = if chunks.is_finished() {
+        Body::from(first)
+    } else {
+        Body::from_stream(futures_util::stream::iter([Ok(first)].into_iter().chain(chunks)))
+    };
+    Ok(json_response(StatusCode::OK, body))
+}
+
+fn json_response(status: StatusCode, body: Body) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    response
 }
 
 pub(super) fn empty(status: StatusCode) -> Response {

@@ -6,7 +6,7 @@ use super::{
     filters::Filters,
     request::ApiRequest,
     resolve,
-    status::{ApiResult, json},
+    status::{ApiResult, json, json_list},
 };
 use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
@@ -21,10 +21,10 @@ pub(super) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResul
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let filter = TaskFilter::resolve(state, &filters)?;
-    let mut tasks: Vec<&Arc<Task>> = filter.candidates(state).filter(|task| filter.is_match(state, &filters, task)).collect();
-    tasks.sort_unstable_by_key(|task| task.id);
-    let tasks: Vec<swarm_types::Task> = tasks.into_iter().filter_map(|task| to_api(state, task)).collect();
-    json(StatusCode::OK, &tasks)
+    let mut tasks: Vec<Arc<Task>> = filter.candidates(state).filter(|task| filter.is_match(state, &filters, task)).cloned().collect();
+    tasks.sort_by_cached_key(|task| task.id);
+    let state = state.clone();
+    json_list(tasks.into_iter().filter_map(move |task| to_api(&state, &task)))
 }
 
 pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
