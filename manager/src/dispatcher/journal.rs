@@ -106,7 +106,7 @@ fn affects_node(old: &Task, new: &Task) -> bool {
     key(old) != key(new) || old.attachments != new.attachments
 }
 
-/// The full table of a network at a log index.
+/// The full table of a network, or the data path addresses of all nodes, at a log index.
 #[derive(Debug)]
 struct NetworkSnapshot {
     at: u64,
@@ -125,6 +125,8 @@ pub(super) struct Journal {
     changes: usize,
     /// Cached full tables, for nodes that are new to a network.
     snapshots: BTreeMap<NetworkId, NetworkSnapshot>,
+    /// Cached addresses of all nodes, for nodes that get their first network.
+    data_paths: Option<NetworkSnapshot>,
     /// The last log index that affected each node, if it is later than `all_nodes`.
     nodes: HashMap<NodeId, u64>,
     all_nodes: u64,
@@ -219,10 +221,16 @@ impl Journal {
                 let gone = cursor.networks.keys().filter(|id| !needed.contains(id));
                 NetworkDelta { networks_removed: gone.copied().collect(), ..NetworkDelta::default() }
             }
-            None => networks::all_data_paths(state, node, !needed.is_empty()),
+            None => networks::own_data_path(state, node),
         };
         let complete = known.is_none();
         let mut cursor = known.cloned().unwrap_or_else(|| NetworkCursor { data_paths: state.applied(), ..NetworkCursor::default() });
+        // Only a node with networks gets the addresses of the other nodes, because that list can be large.
+        if complete && !needed.is_empty() {
+            let snapshot = self.data_path_snapshot(state);
+            delta.shared.push(snapshot.delta.clone());
+            cursor.data_paths = snapshot.at;
+        }
         cursor.networks.retain(|id, _| needed.contains(id));
         for id in needed {
             cursor.networks.entry(id).or_insert_with(|| {
@@ -255,6 +263,17 @@ impl Journal {
                 delta.shared.push(networks::data_paths(state, &[node].into()).into());
             }
         }
+    }
+
+    /// Returns the addresses of all nodes. The list is rebuilt once the changes since exceed a tenth of it.
+    fn data_path_snapshot(&mut self, state: &State) -> &NetworkSnapshot {
+        let is_usable = |snapshot: &NetworkSnapshot| {
+            let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
+            snapshot.at >= self.since && newer.map(|entry| entry.moved.len()).sum::<usize>() <= snapshot.delta.delta().nodes.len() / 10
+        };
+        let cached = self.data_paths.take().filter(is_usable);
+        self.data_paths
+            .insert(cached.unwrap_or_else(|| NetworkSnapshot { at: state.applied(), delta: networks::all_data_paths(state).into() }))
     }
 
     /// Returns the full table of a network. A cached table is usable if the journal has all changes since.

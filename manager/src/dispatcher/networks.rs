@@ -99,13 +99,15 @@ pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId
     of_tasks.chain(state.ingress().map(|n| n.id)).filter(|id| state.network(*id).is_some()).collect()
 }
 
-/// Returns the data path addresses of all nodes. A `node` without networks gets only its own, because the full list can be large.
-pub(super) fn all_data_paths(state: &State, node: NodeId, needs_networks: bool) -> NetworkDelta {
-    let nodes = match needs_networks {
-        true => state.nodes().filter_map(|n| data_path(n)).collect(),
-        false => state.node(node).and_then(|n| data_path(n)).into_iter().collect(),
-    };
+/// Returns the port and the address of the node's own data path.
+pub(super) fn own_data_path(state: &State, node: NodeId) -> NetworkDelta {
+    let nodes = state.node(node).and_then(|n| data_path(n)).into_iter().collect();
     NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
+}
+
+/// Returns the data path addresses of all nodes.
+pub(super) fn all_data_paths(state: &State) -> NetworkDelta {
+    NetworkDelta { nodes: state.nodes().filter_map(|n| data_path(n)).collect(), ..NetworkDelta::default() }
 }
 
 /// Returns the current data path addresses of `nodes`, or their removal.

@@ -182,3 +182,26 @@ fn a_cursor_older_than_the_journal_gets_a_complete_update() {
     assert_eq!(agent.endpoint_changes, 2);
     assert_eq!(agent.view.networks, expected_view(&world, 1));
 }
+
+#[test]
+fn new_sessions_share_the_addresses_of_all_nodes_and_get_the_changes_since() {
+    let mut world = World::new();
+    let set_address = |world: &mut World, n: u8, host: u8| {
+        let mut changed = first_node(node(n), n.into(), "10.0.0.1:2377", Availability::Active, swarm_types::Timestamp::default());
+        changed.api.version = world.state.version(Key::Node(node(n))).unwrap_or_default();
+        (changed.data_path_index, changed.data_path_addr) = (u32::from(n) + 1, Some([192, 0, 2, host].into()));
+        world.put(Actor::Operator, vec![Object::Node(Arc::new(changed))]);
+    };
+    (0..20).for_each(|n| set_address(&mut world, n, n));
+    world.task(1, 1, TaskState::Running);
+    let mut built_at = BTreeSet::new();
+    for n in 0..6 {
+        set_address(&mut world, n, 100 + n);
+        let mut agent = FakeAgent::default();
+        agent.receive(&mut world, 1);
+        assert_eq!(agent.view.networks.nodes.len(), 20);
+        assert_eq!(agent.view.networks, expected_view(&world, 1), "after the change of node {n}");
+        built_at.extend(world.journal.data_paths.as_ref().map(|snapshot| snapshot.at));
+    }
+    assert_eq!(built_at.len(), 2, "a list of twenty serves until its third change");
+}
