@@ -2,6 +2,9 @@
 //!
 //! The leader's log, the messages and the followers' logs all hold the same bytes. So the proposing caller encodes its batch, and all later
 //! steps copy bytes. Applying consumes the decoded batches, so an entry that is kept for slow followers holds only its bytes.
+//!
+//! Deserializing decodes no batches, because the log also reads entries only to verify them or to send them. A follower calls
+//! [`Proposal::decode`] before it accepts an entry.
 
 use crate::{
     disk_space::WriteClass,
@@ -68,7 +71,7 @@ impl EncodedBatch {
 pub struct Proposal {
     /// A MessagePack array of the batches.
     encoded: Bytes,
-    /// The batches until they are applied. Shared by all clones.
+    /// The batches from decoding until they are applied. Shared by all clones.
     batches: Arc<Mutex<Option<Vec<Batch>>>>,
 }
 
@@ -86,7 +89,14 @@ impl Proposal {
         Self { encoded, batches: Arc::new(Mutex::new(Some(batches))) }
     }
 
-    /// Takes the batches for applying. Later calls decode them from the bytes, which deserialization has already validated.
+    /// Checks that the entry can be applied, and keeps the batches for that.
+    pub(super) fn decode(&self) -> Result<(), rmp_serde::decode::Error> {
+        let batches = self.take()?;
+        *self.batches.lock().unwrap_or_else(PoisonError::into_inner) = Some(batches);
+        Ok(())
+    }
+
+    /// Takes the batches for applying, or decodes them from the bytes.
     pub fn take(&self) -> Result<Vec<Batch>, rmp_serde::decode::Error> {
         let taken = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
         taken.map_or_else(|| rmp_serde::from_slice(&self.encoded), Ok)
@@ -121,8 +131,7 @@ impl<'de> Visitor<'de> for ProposalVisitor {
     }
 
     fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Proposal, E> {
-        let batches = rmp_serde::from_slice(bytes).map_err(E::custom)?;
-        Ok(Proposal::of(Bytes::copy_from_slice(bytes), batches))
+        Ok(Proposal { encoded: Bytes::copy_from_slice(bytes), batches: Arc::default() })
     }
 
     /// Earlier versions stored the batches as a plain sequence.
@@ -164,7 +173,7 @@ mod tests {
         let read: Proposal = rmp_serde::from_slice(&old).expect("is read");
         assert_eq!(read.take().expect("is there"), [batch(3)]);
         let garbage = rmp_serde::to_vec_named(&raw(b"\xc1")).expect("is bytes");
-        assert!(rmp_serde::from_slice::<Proposal>(&garbage).is_err());
+        assert!(rmp_serde::from_slice::<Proposal>(&garbage).expect("is bytes").decode().is_err());
     }
 
     fn raw(bytes: &'static [u8]) -> Proposal {

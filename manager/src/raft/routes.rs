@@ -97,6 +97,24 @@ impl From<ImpossibleMessage> for CallError {
     }
 }
 
+/// A request whose entries can all be applied. Any other entry would stop this manager once it commits.
+#[derive(serde::Deserialize)]
+#[serde(try_from = "AppendEntriesRequest<TypeConfig>")]
+pub struct DecodedAppend(AppendEntriesRequest<TypeConfig>);
+
+impl TryFrom<AppendEntriesRequest<TypeConfig>> for DecodedAppend {
+    type Error = rmp_serde::decode::Error;
+
+    fn try_from(request: AppendEntriesRequest<TypeConfig>) -> Result<Self, Self::Error> {
+        for entry in &request.entries {
+            if let openraft::EntryPayload::Normal(proposal) = &entry.payload {
+                proposal.decode()?;
+            }
+        }
+        Ok(Self(request))
+    }
+}
+
 /// Handles entries and heartbeats from the leader.
 ///
 /// # Errors
@@ -105,7 +123,7 @@ pub async fn append(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
-    Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
+    Msgpack(DecodedAppend(rpc)): Msgpack<DecodedAppend>,
 ) -> RaftResponse<AppendEntriesResponse<u64>> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
@@ -294,4 +312,30 @@ fn membership_status(error: MembershipError) -> CallError {
         _ => None,
     };
     CallError { status, message: crate::chain(&error), leader, code }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId};
+
+    #[test]
+    fn a_follower_refuses_an_entry_that_it_cannot_decode() {
+        const BINARY_OF_ONE_BYTE: [u8; 2] = [0xc4, 1];
+        const EMPTY_ARRAY: u8 = 0x90;
+        const NEVER_USED: u8 = 0xc1;
+        for (content, is_accepted) in [(EMPTY_ARRAY, true), (NEVER_USED, false)] {
+            let proposal = rmp_serde::from_slice(&[&BINARY_OF_ONE_BYTE[..], &[content]].concat()).unwrap();
+            let entry =
+                Entry::<TypeConfig> { log_id: LogId::new(CommittedLeaderId::new(1, 1), 0), payload: EntryPayload::Normal(proposal) };
+            let request = AppendEntriesRequest::<TypeConfig> {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                entries: vec![entry],
+                leader_commit: None,
+            };
+            let received = rmp_serde::from_slice::<DecodedAppend>(&rmp_serde::to_vec_named(&request).unwrap());
+            assert_eq!(received.is_ok(), is_accepted);
+        }
+    }
 }
