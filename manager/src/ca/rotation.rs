@@ -204,6 +204,8 @@ pub async fn run(store: Store) {
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
+        // The wait can take months, and the state would keep all objects that change meanwhile in memory.
+        drop(state);
         // All branches are cancel-safe. Node changes matter only during a rotation.
         let changed = tokio::select! {
             changed = states.changed(), if is_due => changed,
