@@ -176,6 +176,10 @@ impl DispatcherState {
 
     /// Wakes the sessions whose node is on one of the networks.
     pub(super) fn wake_on_networks(&self, networks: &BTreeSet<NetworkId>) {
+        // Most entries change no network, and must not cost a scan of all sessions.
+        if networks.is_empty() {
+            return;
+        }
         let sessions = self.sessions.lock().expect("the lock is not poisoned");
         sessions.values().filter(|e| !e.progress.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
     }
