@@ -2,8 +2,7 @@
 //!
 //! Invariants:
 //! - A node that fails or does not respond in time causes a warning. A request fails only if it fails on all nodes.
-//! - A pull, a build and the like act on this host, whose tags decide which image a new container gets. Any other request without a meaning
-//!   for all nodes is rejected.
+//! - A pull, a build and the like act on this host. Any other request without a meaning for all nodes is rejected.
 
 use super::{
     Gateway, Scope, Target,
