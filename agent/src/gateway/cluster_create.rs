@@ -100,11 +100,16 @@ impl Gateway {
                 locations(needs, survey).into_iter().fold(error.message, |message, text| format!("{message}; {text}")),
             )
         })?;
+        // Only a conflict means that no node fits. After another error the choice among the data's nodes would be arbitrary.
+        let place_again = async |placement: &ContainerPlacement| match place(placement).await {
+            Err(error) if error.status == StatusCode::CONFLICT => Ok(None),
+            result => result.map(Some),
+        };
         let is_local_volume =
             |object: &&HostObject| survey.nodes.iter().filter(|(_, report)| report.local_volumes.contains(object)).count() > 1;
         if let Some(volume) = needs.objects.iter().find(is_local_volume) {
             placement.candidates.remove(&chosen);
-            if place(&placement).await.is_ok() {
+            if place_again(&placement).await?.is_some() {
                 let message = format!("{volume} is on the nodes {}; choose one with a constraint", holders(survey, volume).join(", "));
                 return Err(ApiError::new(StatusCode::CONFLICT, message));
             }
@@ -114,7 +119,7 @@ impl Gateway {
             .any(|object| matches!(object, HostObject::Path(_)) && holders(survey, object).len() < survey.nodes.len())
         {
             placement.candidates.retain(|node, _| self.is_this_node(*node));
-            chosen = place(&placement).await.unwrap_or(chosen);
+            chosen = place_again(&placement).await?.unwrap_or(chosen);
         }
         Ok(chosen)
     }

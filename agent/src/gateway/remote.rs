@@ -42,7 +42,7 @@ pub(super) const CONCURRENT_NODES_MAX: usize = 128;
 /// Short names such as `db` are also hexadecimal, and would match the id of an unrelated container in a large cluster.
 const PREFIX_CHARS_MIN: usize = 4;
 /// A prefix of this length is unique, so its search ends at the first match.
-const SHORT_ID_CHARS: usize = 12;
+pub(super) const SHORT_ID_CHARS: usize = 12;
 
 impl Gateway {
     /// Serves a request that names a container or an exec, wherever that is. The response of another node has its id as an extension.

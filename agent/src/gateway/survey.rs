@@ -8,7 +8,7 @@ use super::{
     container_needs::{HostObject, LABEL_RESERVATION},
     networks::parse_success,
     node_client::error_of,
-    remote::CONCURRENT_NODES_MAX,
+    remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
     reply::{self, Body},
     status::ApiError,
     task_containers::is_task,
@@ -150,7 +150,8 @@ impl Gateway {
         let inspect = async |path| self.inspect_object(&Target::unversioned(path)).await;
         // A short name may be the prefix of an unrelated id.
         let is_named = |found: &Value, name: &str| {
-            found["Name"].as_str().is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/')) || name.len() >= 12
+            found["Name"].as_str().is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
+                || name.len() >= SHORT_ID_CHARS
         };
         Ok(match object {
             HostObject::Container(name) => inspect(format!("/containers/{name}/json")).await?.is_some_and(|found| is_named(&found, name)),
