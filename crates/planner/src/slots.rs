@@ -76,8 +76,10 @@ impl Slot {
 pub(crate) struct ServiceView {
     slots: BTreeMap<SlotKey, Slot>,
     taken: usize,
-    /// The lowest number of an unoccupied slot.
-    first_free: u64,
+    /// The numbers of the unoccupied slots below `unscanned`.
+    free: BTreeSet<u64>,
+    /// The number of an unoccupied slot. It only grows, so that a restart in a low slot does not scan the higher ones again.
+    unscanned: u64,
     unplaced: BTreeSet<SlotKey>,
     failing: BTreeSet<SlotKey>,
     handovers: BTreeSet<SlotKey>,
@@ -86,7 +88,7 @@ pub(crate) struct ServiceView {
 impl Default for ServiceView {
     fn default() -> Self {
         let (slots, unplaced, failing, handovers) = Default::default();
-        Self { slots, taken: 0, first_free: 1, unplaced, failing, handovers }
+        Self { slots, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers }
     }
 }
 
@@ -110,12 +112,12 @@ impl ServiceView {
         if slot.tasks.is_empty() {
             self.slots.remove(&key);
         }
-        if let SlotKey::Number(number) = key {
-            if !is_taken {
-                self.first_free = self.first_free.min(number);
-            }
-            while self.is_taken(SlotKey::Number(self.first_free)) {
-                self.first_free += 1;
+        if let SlotKey::Number(number) = key
+            && is_taken != was_taken
+        {
+            set_membership(&mut self.free, number, !is_taken && number < self.unscanned);
+            while self.is_taken(SlotKey::Number(self.unscanned)) {
+                self.unscanned += 1;
             }
         }
     }
@@ -130,8 +132,9 @@ impl ServiceView {
         self.slots.get(&key).map_or(&[], Slot::tasks)
     }
 
+    /// Returns the lowest number of an unoccupied slot.
     pub(crate) fn first_free(&self) -> u64 {
-        self.first_free
+        self.free.first().copied().unwrap_or(self.unscanned)
     }
 
     pub(crate) fn slots_from(&self, number: u64) -> impl Iterator<Item = (SlotKey, &Slot)> {
