@@ -209,8 +209,14 @@ pub(crate) fn allocate_data_path_indexes(state: &State, without_data_path_index:
     if without_data_path_index.is_empty() || state.networks().next().is_none() {
         return;
     }
-    let taken: BTreeSet<u32> = state.nodes().map(|n| n.data_path_index).collect();
-    let mut free = (1..).filter(|index| !taken.contains(index));
+    // With N nodes, the indexes up to N suffice.
+    let mut is_taken = vec![false; state.node_count() + 1];
+    for node in state.nodes() {
+        if let Some(is_taken) = is_taken.get_mut(node.data_path_index as usize) {
+            *is_taken = true;
+        }
+    }
+    let mut free = (0..).zip(is_taken).skip(1).filter(|(_, is_taken)| !is_taken).map(|(index, _)| index);
     for (node, index) in without_data_path_index.iter().filter_map(|id| state.node(*id)).zip(&mut free) {
         changes.push(Change::update(Object::Node(Arc::new(Node { data_path_index: index, ..(**node).clone() }))));
     }
