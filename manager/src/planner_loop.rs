@@ -107,14 +107,14 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
             metrics.failed_commits.inc_by(u64::from(result.is_err()));
             match result {
                 Ok(()) => conflicts = 0,
-                // The conflicting change is among the queued events.
+                // The conflicting change is among the queued events, and the slots of the plan are still dirty.
                 Err(ProposeError::Conflict(conflict)) => {
                     tracing::debug!(%conflict, "the plan conflicted with another write");
-                    planner.invalidate();
                     pause = Duration::ZERO;
                     conflicts += 1;
                     if conflicts > CONFLICTS_MAX {
                         tracing::warn!(%conflict, conflicts, "plans keep conflicting with other writes");
+                        planner.invalidate();
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
                 }

@@ -158,6 +158,10 @@ impl World {
 
     /// Plans, applies the plan and returns its text.
     pub(crate) fn step(&mut self) -> String {
+        // Every third plan is lost first, as after a conflict.
+        if self.state.applied().is_multiple_of(3) {
+            self.plan();
+        }
         let RenderedPlan { plan, text } = self.plan();
         if !plan.changes.is_empty() {
             // Skips the ids that the plan used.
