@@ -12,17 +12,19 @@ use crate::error_chain::chain;
 use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, RunningStatus};
 use crate::network::{MemberConfig, NetworkConfig};
 use crate::watch_ext::send_if_changed;
+use futures_util::future::OptionFuture;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     path::PathBuf,
     sync::Arc,
+    time::Duration,
 };
 use swarm_protocol::{AgentView, Assignment, AssignmentError, Generation, PayloadCache, StatusReport};
 use swarm_types::{Platform, TaskId, TaskState};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
     task::{Id as LoopId, JoinSet},
-    time::Instant,
+    time::{Instant, sleep_until},
 };
 
 mod persistence;
@@ -32,6 +34,9 @@ use persistence::{DiskJobResult, REOPEN_DELAY};
 
 /// Actors and the watcher block when their queue is full.
 const QUEUED_UPDATES_MAX: usize = 1024;
+/// A task passes four states before it runs, and each report is a write to the Raft log. The next state usually replaces such a status
+/// within this time.
+const INTERIM_STATUS_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) enum Request {
     Assign(Box<Assignment>, oneshot::Sender<Result<(), AssignmentError>>),
@@ -45,19 +50,32 @@ pub(super) enum Request {
     Shutdown(oneshot::Sender<()>),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reporting {
+    /// The status waits for [`INTERIM_STATUS_DELAY`].
+    Delayed,
+    Due,
+    Acknowledged,
+}
+
 struct TaskEntry {
     directives: watch::Sender<Directive>,
     running_tx: watch::Sender<Option<RunningStatus>>,
     record: TaskRecord,
     template: Template,
-    /// Whether the managers have acknowledged the current status.
-    reported: bool,
+    reporting: Reporting,
     actor: Option<LoopId>,
 }
 
 impl TaskEntry {
     fn goal(&self) -> TaskGoal {
         self.directives.borrow().goal
+    }
+
+    /// Whether the task is on its way to its goal, without an error. No decision of the planner waits for such a status.
+    fn has_interim_status(&self) -> bool {
+        let target = if self.goal() == TaskGoal::Ready { TaskState::Ready } else { TaskState::Running };
+        self.record.status.state < target && self.record.status.err.is_empty()
     }
 
     fn running_task(&self) -> Option<RunningTask> {
@@ -95,6 +113,8 @@ pub(super) struct Reconciler {
     /// The time of the next flush, or of the next attempt to reopen the store.
     disk_job_due: Option<Instant>,
     disk_jobs: JoinSet<DiskJobResult>,
+    /// The time at which all delayed statuses become due.
+    interim_statuses_due: Option<Instant>,
     node: watch::Sender<NodeContext>,
     /// Never persisted.
     payloads: watch::Sender<PayloadCache>,
@@ -158,6 +178,7 @@ impl Reconciler {
             removing: BTreeSet::new(),
             file_cleanups: JoinSet::new(),
             disk_jobs: JoinSet::new(),
+            interim_statuses_due: None,
             node,
             payloads,
             held_ports,
@@ -173,7 +194,7 @@ impl Reconciler {
     /// Runs until the worker is shut down or the last handle is dropped.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         loop {
-            let disk_job_due = self.disk_job_due.unwrap_or_else(Instant::now);
+            let disk_job_due = self.disk_job_due.filter(|_| self.disk_jobs.is_empty());
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(Request::Shutdown(reply_tx)) => {
@@ -204,7 +225,8 @@ impl Reconciler {
                 }
                 Some(_) = self.file_cleanups.join_next() => {}
                 Some(done) = self.disk_jobs.join_next() => self.on_disk_job_done(done),
-                () = tokio::time::sleep_until(disk_job_due), if self.disk_job_due.is_some() && self.disk_jobs.is_empty() => self.start_disk_job(),
+                Some(()) = OptionFuture::from(disk_job_due.map(sleep_until)) => self.start_disk_job(),
+                Some(()) = OptionFuture::from(self.interim_statuses_due.map(sleep_until)) => self.release_interim_statuses(),
             }
         }
     }
@@ -216,18 +238,22 @@ impl Reconciler {
                 let _ = reply_tx.send(self.assign(*assign));
             }
             Request::Unreported(reply_tx) => {
+                // The queued reports share the message.
+                while let Ok(report) = self.reports.try_recv() {
+                    self.on_actor_report(report);
+                }
                 let _ = reply_tx.send(self.unreported());
             }
             Request::Acknowledge(reports, reply_tx) => {
                 for report in reports {
-                    if let Some(entry) = self.tasks.get_mut(&report.task_id) {
-                        entry.reported |= entry.record.status == report.status;
+                    if let Some(entry) = self.tasks.get_mut(&report.task_id).filter(|entry| entry.record.status == report.status) {
+                        entry.reporting = Reporting::Acknowledged;
                     }
                 }
                 let _ = reply_tx.send(());
             }
             Request::ReportAllAgain(reply_tx) => {
-                self.tasks.values_mut().for_each(|entry| entry.reported = false);
+                self.tasks.values_mut().for_each(|entry| entry.reporting = Reporting::Due);
                 self.notify_reports_changed();
                 let _ = reply_tx.send(());
             }
@@ -328,7 +354,8 @@ impl Reconciler {
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
         let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, halt: false };
         let (directives, _) = watch::channel(directive);
-        let entry = TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reported: false, actor: None };
+        let entry =
+            TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };
         self.tasks.insert(id, entry);
     }
 
@@ -379,12 +406,18 @@ impl Reconciler {
                 };
                 let had_ports = entry.record.held_ports().next().is_some();
                 entry.record = *record;
-                entry.reported = false;
+                let is_interim = entry.has_interim_status();
+                entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
                 let has_ports = entry.record.held_ports().next().is_some();
                 let saved = self.records.save_record(id, &entry.record);
                 self.schedule_flush(saved);
                 if has_ports || had_ports {
                     self.publish_held_ports();
+                }
+                if is_interim {
+                    self.interim_statuses_due.get_or_insert_with(|| Instant::now() + INTERIM_STATUS_DELAY);
+                } else {
+                    self.notify_reports_changed();
                 }
             }
             Report::Forgotten(id) => {
@@ -397,7 +430,14 @@ impl Reconciler {
                 }
             }
         }
-        self.notify_reports_changed();
+    }
+
+    fn release_interim_statuses(&mut self) {
+        self.interim_statuses_due = None;
+        for entry in self.tasks.values_mut().filter(|entry| entry.reporting == Reporting::Delayed) {
+            entry.reporting = Reporting::Due;
+            self.changed.send_modify(|count| *count += 1);
+        }
     }
 
     fn on_engine_update(&mut self, update: EngineUpdate) {
@@ -487,8 +527,10 @@ impl Reconciler {
     }
 
     fn unreported(&self) -> Vec<StatusReport> {
-        let due =
-            self.tasks.iter().filter(|(_, entry)| !entry.reported && entry.record.is_reportable() && entry.goal() != TaskGoal::Removed);
+        let due = self
+            .tasks
+            .iter()
+            .filter(|(_, entry)| entry.reporting == Reporting::Due && entry.record.is_reportable() && entry.goal() != TaskGoal::Removed);
         due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.record.status.clone() }).collect()
     }
 

@@ -442,6 +442,20 @@ async fn a_task_that_is_to_stop_is_found_without_its_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_interim_status_is_reported_only_if_it_lasts() {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().initial_health = Health::Starting;
+    let assigned_at = tokio::time::Instant::now();
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Starting).await;
+    let delay = assigned_at.elapsed();
+    assert!(!delay.is_zero() && delay < Duration::from_secs(1), "{delay:?}");
+    fixture.engine.set_health(task(1).id, Health::Healthy);
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    assert_eq!(assigned_at.elapsed(), delay, "the planner waits for this status");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_newest_status_is_reported_until_it_is_acknowledged() {
     let mut fixture = Fixture::new().await;
     fixture.assign(&[task(1)]).await;
