@@ -32,8 +32,8 @@ struct Entry {
 /// The effect of a committed log entry on the nodes.
 #[derive(Debug)]
 pub(super) struct EntryEffect {
-    /// The nodes whose tasks or configuration changed; `None` means all.
-    pub(super) nodes: Option<BTreeSet<NodeId>>,
+    /// The nodes whose tasks or configuration changed, with duplicates; `None` means all.
+    pub(super) nodes: Option<Vec<NodeId>>,
     pub(super) networks: BTreeSet<NetworkId>,
     entry: Entry,
 }
@@ -56,11 +56,11 @@ impl EntryEffect {
 }
 
 /// The nodes whose tasks or configuration an entry changed; `None` means all.
-fn affected_nodes(committed: &Committed) -> Option<BTreeSet<NodeId>> {
+fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
     if committed.replaced {
         return None;
     }
-    let mut nodes = BTreeSet::new();
+    let mut nodes = Vec::new();
     for event in &committed.events {
         match event.key {
             Key::Cluster => return None,
@@ -73,7 +73,7 @@ fn affected_nodes(committed: &Committed) -> Option<BTreeSet<NodeId>> {
                 if addr(&event.old) != addr(&event.new) {
                     return None;
                 }
-                nodes.insert(id);
+                nodes.push(id);
             }
             Key::Task(_) => match (&event.old, &event.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) if !affects_node(old, new) => {}
@@ -97,6 +97,7 @@ fn affected_nodes(committed: &Committed) -> Option<BTreeSet<NodeId>> {
             Key::Service(_) | Key::Spec(_) => {}
         }
     }
+    nodes.dedup();
     Some(nodes)
 }
 
@@ -200,6 +201,11 @@ impl Journal {
         self.until
     }
 
+    /// The log index of the last entry that may have changed the node's tasks or configuration.
+    pub(super) fn affected_at(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes)
+    }
+
     /// Returns `newest` if the journal has all its changes, and the journal's own state otherwise. So an assignment always contains every
     /// change up to its generation.
     pub(super) fn state(&self, newest: State) -> State {
@@ -208,7 +214,7 @@ impl Journal {
 
     /// Returns the update for `node` since `cursor`, or a complete update without a cursor. `state` must come from [`state`](Self::state).
     pub(super) fn network_update(&mut self, state: &State, node: NodeId, cursor: Option<&NetworkCursor>) -> NetworkUpdate {
-        let affected_at = self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes);
+        let affected_at = self.affected_at(node);
         let has_same_networks =
             |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| state.network(*id).is_some());
         let same = cursor.filter(has_same_networks);

@@ -29,6 +29,7 @@ mod session;
 mod shared;
 mod statuses;
 mod task_aliases;
+mod wake_ups;
 
 pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
@@ -37,7 +38,7 @@ pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 use crate::{
     loops::Loops,
     quota::Quota,
-    store::{Committed, Leadership, Store},
+    store::{Leadership, Store},
 };
 use axum::{body::Body, response::Response};
 use digests::send_digests;
@@ -46,7 +47,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
@@ -57,13 +57,9 @@ use swarm_protocol::{
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 use tokio::{
-    sync::{Notify, broadcast, watch},
+    sync::{Notify, Semaphore, watch},
     time::Instant,
 };
-
-/// Changes of data path addresses are batched for this long. Otherwise each of a thousand joining nodes would wake a thousand sessions. A
-/// session that wakes for another reason sends the addresses earlier.
-const DATA_PATH_BATCH_DELAY: Duration = Duration::from_millis(200);
 
 /// A handle to the dispatcher. Cheap to clone.
 #[derive(Clone)]
@@ -87,6 +83,7 @@ impl Dispatcher {
             sessions: Mutex::default(),
             opening: Quota::new(session::OPENING_MAX),
             unread: Quota::new(session::UNREAD_BYTES_MAX),
+            outbox_permits: Semaphore::new(outbox::MESSAGES_IN_FLIGHT_MAX),
             journal: Mutex::new(journal),
             progress: watch::Sender::new(()),
             data_path_changed: Notify::new(),
@@ -101,8 +98,8 @@ impl Dispatcher {
             stopping: watch::Sender::new(false),
         };
         let shared = Arc::new(shared);
-        loops.spawn("session wake-ups", wake_sessions(Arc::clone(&shared), changes));
-        loops.spawn("data path addresses", announce_data_paths(Arc::clone(&shared)));
+        loops.spawn("session wake-ups", wake_ups::wake_sessions(Arc::clone(&shared), changes));
+        loops.spawn("data path addresses", wake_ups::announce_data_paths(Arc::clone(&shared)));
         loops.spawn("session digests", send_digests(Arc::clone(&shared)));
         loops.spawn("leader probe", leader_probe::watch(Arc::clone(&shared)));
         Self { shared }
@@ -234,47 +231,5 @@ impl Dispatcher {
     /// Closes all sessions. Their nodes have the full grace period to open new ones.
     pub(crate) fn redirect_agents(&self, reason: &str) {
         self.shared.redirect_agents(reason);
-    }
-}
-
-/// Adds each committed entry to the journal, and wakes only the affected sessions.
-async fn wake_sessions(shared: Arc<DispatcherState>, mut changes: broadcast::Receiver<Arc<Committed>>) {
-    loop {
-        match changes.recv().await {
-            Ok(committed) => {
-                // Computed outside the journal's lock, which the sessions need.
-                let effect = journal::EntryEffect::of(&committed);
-                let (nodes, networks, changes_data_path) = (effect.nodes.clone(), effect.networks.clone(), effect.changes_data_path());
-                let mut journal = shared.journal.lock().expect("the lock is not poisoned");
-                if committed.replaced {
-                    *journal = journal::Journal::new(committed.state.clone());
-                } else {
-                    journal.push(&committed.state, effect);
-                }
-                drop(journal);
-                shared.progress.send_replace(());
-                shared.wake(nodes.as_ref());
-                shared.wake_on_networks(&networks);
-                if changes_data_path {
-                    shared.data_path_changed.notify_one();
-                }
-            }
-            Err(broadcast::error::RecvError::Lagged(_)) => {
-                *shared.journal.lock().expect("the lock is not poisoned") = journal::Journal::new(shared.store.state());
-                shared.progress.send_replace(());
-                shared.wake(None);
-            }
-            Err(broadcast::error::RecvError::Closed) => return,
-        }
-    }
-}
-
-/// Wakes all sessions with networks after data path addresses changed.
-async fn announce_data_paths(shared: Arc<DispatcherState>) {
-    loop {
-        shared.data_path_changed.notified().await;
-        tokio::time::sleep(DATA_PATH_BATCH_DELAY).await;
-        let sessions = shared.sessions.lock().expect("the lock is not poisoned");
-        sessions.values().filter(|e| !e.progress.networks.is_empty()).for_each(|e| e.wake.notify_one());
     }
 }

@@ -7,6 +7,9 @@ use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};
 use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Limits the messages of all sessions that wait for the leader. More would time out in its queue, and use up the HTTP/2 streams that the
+/// digests need.
+pub(super) const MESSAGES_IN_FLIGHT_MAX: usize = 256;
 
 /// Has one message in flight, and queues only the newest status per task and the newest description. Its size therefore does not depend on
 /// how often the agent reports.
@@ -80,6 +83,7 @@ impl Outbox {
 
 /// Retries until a leader accepts the message. A leader change triggers a retry at once.
 async fn deliver(shared: Arc<DispatcherState>, node_id: NodeId, message: LeaderMessage, seq: Option<u64>) -> Option<u64> {
+    let _permit = shared.outbox_permits.acquire().await.expect("the semaphore is never closed");
     let mut leadership = shared.store.leadership();
     loop {
         leadership.borrow_and_update();

@@ -9,7 +9,7 @@ use std::{
 use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, FromManager, LogSubscription, images::ImageCopy};
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
 use tokio::{
-    sync::{Notify, mpsc, watch},
+    sync::{Notify, Semaphore, mpsc, watch},
     time::Instant,
 };
 
@@ -27,6 +27,7 @@ pub(super) struct DispatcherState {
     pub(super) opening: Quota<String>,
     /// Bytes of frames that each node has not read.
     pub(super) unread: Quota<String>,
+    pub(super) outbox_permits: Semaphore,
     pub(super) journal: Mutex<journal::Journal>,
     /// Signals that the journal grew, or that a session sent or confirmed network changes, or ended.
     pub(super) progress: watch::Sender<()>,
@@ -184,7 +185,7 @@ impl DispatcherState {
         sessions.values().filter(|e| !e.progress.networks.is_disjoint(networks)).for_each(|e| e.wake.notify_one());
     }
 
-    pub(super) fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) {
+    pub(super) fn wake(&self, nodes: Option<&[NodeId]>) {
         let sessions = self.sessions.lock().expect("the lock is not poisoned");
         match nodes {
             None => sessions.values().for_each(|e| e.wake.notify_one()),

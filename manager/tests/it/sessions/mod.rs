@@ -315,3 +315,38 @@ async fn long_task_errors_are_truncated() {
     until_state(&world.store, |s| s.tasks().all(|t| t.status.state == TaskState::Failed)).await;
     assert!(world.store.state().tasks().all(|t| t.status.err.len() <= STATUS_TEXT_BYTES_MAX));
 }
+
+/// Stores a full plan. Its first task is on node 1.
+async fn put_full_plan(world: &world::World, number: u8) {
+    let numbered = |index: usize| {
+        let id = TaskId::from_random((u128::from(number) << 64 | index as u128).to_be_bytes());
+        Object::Task(Arc::new(swarm_state::Task { id, ..task(0, node(if index == 0 { 1 } else { 2 })) }))
+    };
+    put(&world.store, Actor::Planner, (0..swarm_planner::CHANGES_PER_PASS_MAX).map(numbered).collect()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_plans_share_an_assignment_and_a_small_plan_does_not_wait() {
+    let world = world().await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    agent.receive_assignment().await;
+    let mut number = 0;
+    let mut put_full_plans = async |agent: &Agent, count| {
+        for _ in 0..count {
+            number += 1;
+            put_full_plan(&world, number).await;
+            agent.send(FromAgent::Heartbeat).await;
+            tokio::time::sleep(Duration::from_millis(90)).await;
+        }
+    };
+    put_full_plans(&agent, 3).await;
+    assert_eq!(agent.receive_assignment().await.tasks.len(), 3);
+
+    put_full_plans(&agent, 2).await;
+    let stored_at = tokio::time::Instant::now();
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(255, node(1))))]).await;
+    assert_eq!((agent.receive_assignment().await.tasks.len(), stored_at.elapsed()), (3, Duration::ZERO));
+
+    put_full_plans(&agent, 120).await;
+    assert!(agent.receive_assignment().await.tasks.len() < 120, "an endless change is sent in parts");
+}
