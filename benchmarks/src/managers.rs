@@ -27,12 +27,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct Managers {
     members: Vec<Manager>,
+    program: PathBuf,
     _dir: TempDir,
 }
 
 /// One manager process.
 #[derive(Debug)]
 pub struct Manager {
+    program: PathBuf,
     dir: PathBuf,
     addr: SocketAddr,
     arguments: Vec<String>,
@@ -49,8 +51,13 @@ pub struct NodeIdentity {
 impl Managers {
     /// Starts `count` managers of a new cluster and waits until all are ready.
     pub async fn start(count: usize) -> Result<Self> {
+        Self::start_build(&swarm_testkit::bin_dir()?, count).await
+    }
+
+    /// Like [`start`](Self::start), with the `swarm-manager` in `bin_dir`.
+    pub async fn start_build(bin_dir: &Path, count: usize) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("swarm-bench-").tempdir()?;
-        let mut managers = Self { members: Vec::new(), _dir: dir };
+        let mut managers = Self { members: Vec::new(), program: bin_dir.join("swarm-manager"), _dir: dir };
         for number in 1..=count {
             let manager = managers.start_one(number).await?;
             managers.members.push(manager);
@@ -82,7 +89,7 @@ impl Managers {
                 arguments.extend(["--join".to_owned(), first.addr.to_string()]);
             }
         }
-        let mut manager = Manager { child: spawn(&dir, &arguments)?, dir, addr, arguments };
+        let mut manager = Manager { child: spawn(&self.program, &dir, &arguments)?, program: self.program.clone(), dir, addr, arguments };
         manager.wait_ready().await?;
         Ok(manager)
     }
@@ -138,6 +145,15 @@ impl Manager {
         Ok(swarm["JoinTokens"][role].as_str().context("no join token")?.to_owned())
     }
 
+    /// Takes back the CPU priority that the manager gave itself.
+    pub fn reset_priority(&self) -> Result<()> {
+        let pid = self.pid().to_string();
+        let script = r#"renice --priority 0 --pgrp $0 && { [ ! -e /proc/$0/autogroup ] || echo 0 >/proc/$0/autogroup; }"#;
+        let output = Command::new("sh").args(["-c", script, &pid]).output()?;
+        ensure!(output.status.success(), "could not reset the priority: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
     pub fn kill(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
@@ -146,7 +162,7 @@ impl Manager {
 
     /// Starts a killed manager on its state and waits until it is ready.
     pub async fn restart(&mut self) -> Result<()> {
-        self.child = spawn(&self.dir, &self.arguments)?;
+        self.child = spawn(&self.program, &self.dir, &self.arguments)?;
         self.wait_ready().await
     }
 
@@ -182,12 +198,11 @@ impl Drop for Manager {
     }
 }
 
-fn spawn(dir: &Path, arguments: &[String]) -> Result<Child> {
-    let program = swarm_testkit::bin_dir()?.join("swarm-manager");
+fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
     // The manager gets its own session and the allocator settings, as when an agent starts it.
     let mut command = Command::new("setsid");
     command
-        .arg(&program)
+        .arg(program)
         .arg("--state-dir")
         .arg(dir.join("raft"))
         .arg("--certs")

@@ -1,19 +1,21 @@
-//! Runs thousands of nodes in one process, with the agent's real session and worker over a fake engine.
+//! Runs thousands of nodes in one process, with the agent's real session. [`NodeKind`] says what runs behind it.
 //!
 //! Each node has its own certificate and TLS connection, so the managers cannot distinguish it from a real node. The nodes persist nothing,
 //! because they would all share one disk.
 
+mod instant_worker;
 mod run;
 
-pub use run::{Cost, RunReport, run};
+pub use run::{Cost, RunReport, Scenario, run};
 
 use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
+use instant_worker::InstantWorker;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use swarm_agent::{
     executor::fake::FakeEngine,
     network::NetworkConfig,
-    session::{Session, SessionState, TlsDialer},
+    session::{Session, SessionState, TaskWorker, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::{LiveIdentity, RootBundle};
@@ -33,6 +35,14 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 const NANO_CPUS: i64 = 8_000_000_000;
 const MEMORY_BYTES: i64 = 16 << 30;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeKind {
+    /// The agent's worker over a fake engine.
+    Full,
+    /// Only the session. On two cores, the workers of 5,000 nodes need so much CPU time that their sessions time out.
+    SessionOnly,
+}
+
 /// Nodes with open sessions. Dropping them ends the sessions.
 pub struct HollowNodes {
     nodes: Vec<Node>,
@@ -49,7 +59,7 @@ struct Node {
 
 impl HollowNodes {
     /// Joins `count` workers and waits until each has a session.
-    pub async fn join(managers: &Managers, count: usize) -> Result<Self> {
+    pub async fn join(managers: &Managers, count: usize, kind: NodeKind) -> Result<Self> {
         let token = managers.members()[0].join_token("Worker").await?;
         let leader = managers.leader().await?.addr();
         let first = crate::managers::admit(leader, &token).await?;
@@ -63,10 +73,10 @@ impl HollowNodes {
                 admit_with(leader, &token, &roots).await
             });
         }
-        let mut nodes = vec![Node::start(first, 0).await?];
+        let mut nodes = vec![Node::start(first, 0, kind).await?];
         while let Some(identity) = joining.join_next().await {
             let number = nodes.len();
-            nodes.push(Node::start(identity??, number).await?);
+            nodes.push(Node::start(identity??, number, kind).await?);
         }
         let joined = Self { nodes };
         joined.wait_for_sessions(None).await?;
@@ -103,15 +113,27 @@ impl HollowNodes {
 }
 
 impl Node {
-    async fn start(identity: NodeIdentity, number: usize) -> Result<Self> {
-        let NodeIdentity { issued, credentials, roots } = identity;
-        ensure!(!issued.managers.is_empty(), "the cluster named no manager");
-        let node_id = issued.node_id;
-        let hostname = format!("hollow-{number}");
+    async fn start(identity: NodeIdentity, number: usize, kind: NodeKind) -> Result<Self> {
+        ensure!(!identity.issued.managers.is_empty(), "the cluster named no manager");
+        let (node_id, hostname) = (identity.issued.node_id, format!("hollow-{number}"));
         let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
         let network_config_rx = networks.subscribe();
+        if kind == NodeKind::SessionOnly {
+            return Ok(Self::start_session(identity, hostname, InstantWorker::default(), network_config_rx));
+        }
         let config = WorkerConfig { dir: None, node_id, hostname: hostname.clone(), prefer_offline_images: true, networks };
         let tasks = WorkerHandle::open(config, Arc::new(FakeEngine::<()>::default())).await?;
+        Ok(Self::start_session(identity, hostname, tasks, network_config_rx))
+    }
+
+    fn start_session(
+        identity: NodeIdentity,
+        hostname: String,
+        tasks: impl TaskWorker,
+        network_config_rx: watch::Receiver<NetworkConfig>,
+    ) -> Self {
+        let NodeIdentity { issued, credentials, roots } = identity;
+        let node_id = issued.node_id;
         let description = NodeDescription {
             hostname,
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
@@ -153,6 +175,6 @@ impl Node {
             stop,
         };
         tokio::spawn(session.run());
-        Ok(node)
+        node
     }
 }

@@ -1,8 +1,12 @@
 //! Measures one run: the nodes join, a service starts, its tasks are listed, a node changes, a manager restarts, and the service is
 //! removed.
 
-use super::HollowNodes;
-use crate::{api::Api, managers::Managers, usage::ResourceUsage};
+use super::{HollowNodes, NodeKind};
+use crate::{
+    api::Api,
+    managers::{Manager, Managers},
+    usage::ResourceUsage,
+};
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use serde::de::IgnoredAny;
@@ -22,10 +26,16 @@ const NODE_CHANGES: u32 = 1000;
 /// The tasks of the node `hollow-0`. Listing them costs the same in a cluster of any size.
 const TASKS_OF_FIRST_NODE: &str = "/tasks?filters=%7B%22node%22%3A%5B%22hollow-0%22%5D%7D";
 
-#[derive(Debug, Clone)]
-pub struct RunReport {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Scenario {
     pub nodes: usize,
     pub tasks: usize,
+    pub kind: NodeKind,
+}
+
+#[derive(Debug, Clone)]
+pub struct RunReport {
+    pub scenario: Scenario,
     /// Until every node had joined and opened its session.
     pub join: Cost,
     /// From the creation of the service until all tasks were reported running.
@@ -53,10 +63,19 @@ pub struct Cost {
     pub cpu: Duration,
 }
 
-/// Runs `tasks` tasks on `nodes` hollow nodes with three managers. `progress` receives status lines.
-pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<RunReport> {
-    let mut managers = Managers::start(3).await?;
-    let (hollow, join) = measure(&managers, HollowNodes::join(&managers, nodes)).await?;
+/// Runs the tasks on hollow nodes with three managers from `bin_dir`. `progress` receives status lines.
+pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) -> Result<RunReport> {
+    let Scenario { nodes, tasks, kind } = scenario;
+    let mut managers = Managers::start_build(bin_dir, 3).await?;
+    // Real nodes have their own CPUs. These would miss their heartbeats while the managers are busy.
+    managers.members().iter().try_for_each(Manager::reset_priority)?;
+    if kind == NodeKind::SessionOnly {
+        // On a network, each node holds the addresses of all nodes. For 5,000 nodes in one process that takes gigabytes.
+        let (status, _) =
+            Api::connect(&managers.leader().await?.socket()).await?.send(Method::DELETE, "/networks/ingress", Vec::new()).await?;
+        ensure!(status.is_success(), "could not remove the ingress network: {status}");
+    }
+    let (hollow, join) = measure(&managers, HollowNodes::join(&managers, nodes, kind)).await?;
     progress(&format!("{nodes} nodes have sessions: {join:.1?}"));
     let leader = managers.leader().await?.socket();
     let own_before = ResourceUsage::of(std::process::id())?.cpu;
@@ -79,7 +98,7 @@ pub async fn run(nodes: usize, tasks: usize, progress: impl Fn(&str)) -> Result<
     progress(&format!("a follower has restarted: {restart:.1?}"));
     let ((), removal) = measure(&managers, remove_service(&leader)).await?;
     progress(&format!("all tasks are removed: {removal:.1?}"));
-    Ok(RunReport { nodes, tasks, join, start, cpu_nodes, rss_running, rss_listed, cpu_idle, cpu_node_change, restart, removal })
+    Ok(RunReport { scenario, join, start, cpu_nodes, rss_running, rss_listed, cpu_idle, cpu_node_change, restart, removal })
 }
 
 async fn measure<T>(managers: &Managers, step: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
@@ -142,7 +161,9 @@ async fn restart_follower(managers: &mut Managers, hollow: &HollowNodes) -> Resu
     let started_at = Instant::now();
     follower.restart().await?;
     Api::connect(&follower.socket()).await?.get("/services").await?;
-    Ok(Cost { time: started_at.elapsed(), cpu: ResourceUsage::of(follower.pid())?.cpu })
+    let cost = Cost { time: started_at.elapsed(), cpu: ResourceUsage::of(follower.pid())?.cpu };
+    follower.reset_priority()?;
+    Ok(cost)
 }
 
 /// Removes the service and waits until no task is left.

@@ -3,7 +3,7 @@
 //!
 //! Each figure is the median of [`ROUNDS`] rounds. The three are measured in turn, so that other load affects them equally.
 
-use crate::benchmark::{Benchmark, Options, median, millis};
+use crate::benchmark::{Benchmark, Options, median, millis, ratio_to_docker};
 use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -22,6 +22,8 @@ const ROUNDS: usize = 3;
 const ROUNDS_QUICK: usize = 1;
 /// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;
+/// The target for ten replicas, as a multiple of the time of Docker Swarm.
+const DOCKER_RATIO_MAX: f64 = 0.9;
 /// The numbers of concurrent requests per host that are tried on the engines alone. The fastest counts.
 const ALONE_CONCURRENCY: [usize; 3] = [1, 4, 10];
 /// Polling takes CPU time from the containers, so the interval grows from this minimum to a fraction of the elapsed time.
@@ -47,13 +49,19 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         }
         let (alone, ours) = (median(&alone), median(&ours));
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
+        let theirs = (!options.quick).then(|| median(&theirs));
+        let (target, reached) = match count {
+            10 => (format!("≤ {DOCKER_RATIO_MAX} × Docker"), theirs.map(|theirs| ours <= theirs.mul_f64(DOCKER_RATIO_MAX))),
+            30 => (format!("≤ {RATIO_MAX} × engines alone"), Some(ratio <= RATIO_MAX)),
+            _ => (String::new(), None),
+        };
         lines.push(Measurement {
             label: format!("{count} replicas (engines alone: {})", millis(alone)),
-            docker: (!options.quick).then(|| millis(median(&theirs))),
+            docker: theirs.map(millis),
             ours: millis(ours),
-            ratio: format!("{ratio:.2} × engines alone"),
-            target: if count == 30 { format!("≤ {RATIO_MAX} × engines alone") } else { String::new() },
-            reached: (count == 30).then_some(ratio <= RATIO_MAX),
+            ratio: format!("{ratio:.2} × engines alone {}", ratio_to_docker(ours, theirs)),
+            target,
+            reached,
             ..Measurement::default()
         });
     }

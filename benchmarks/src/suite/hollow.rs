@@ -2,53 +2,109 @@
 
 use crate::benchmark::{Benchmark, Options, seconds};
 use crate::{
-    hollow::{self, Cost, RunReport},
+    hollow::{self, Cost, NodeKind, RunReport, Scenario},
     report::Measurement,
     usage::mb,
 };
-use anyhow::Result;
-use std::time::Duration;
+use anyhow::{Context, Result};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 pub(super) const BENCHMARK: Benchmark = Benchmark { name: "hollow", title: "Hollow nodes: create → all tasks reported running", run };
-/// Takes minutes and gigabytes of memory, so it runs only when it is named.
+/// These two take minutes and gigabytes of memory, so they run only when they are named.
 pub(super) const CURVE: Benchmark = Benchmark { name: "curve", title: "Hollow nodes: the curve up to 5,000", run: run_curve };
+pub(super) const LARGEST: Benchmark = Benchmark { name: "largest", title: "Hollow nodes: 10,000 with 500,000 tasks", run: run_largest };
 
-/// The numbers of nodes and tasks for which there is a target.
-const TARGET: (usize, usize) = (1000, 30_000);
-const CURVE_RUNS: [(usize, usize); 3] = [(100, 3000), TARGET, (5000, 150_000)];
+/// The scenario for which there is an absolute target.
+const TARGET: Scenario = Scenario { nodes: 1000, tasks: 30_000, kind: NodeKind::Full };
+const TASKS_PER_NODE: usize = 30;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
+/// Names a directory with the `swarm-manager` of another build. The curve then measures both builds in turn.
+const BASELINE_VARIABLE: &str = "SWARM_BASELINE_DIR";
 
 fn run(_options: Options) -> Result<Vec<Measurement>> {
-    measure(&[TARGET])
+    Ok(lines(&measure(&swarm_testkit::bin_dir()?, TARGET)?))
+}
+
+fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
+    Ok(lines(&measure(&swarm_testkit::bin_dir()?, Scenario { nodes: 10_000, tasks: 500_000, kind: NodeKind::SessionOnly })?))
 }
 
 fn run_curve(_options: Options) -> Result<Vec<Measurement>> {
-    measure(&CURVE_RUNS)
+    let (bin_dir, baseline_dir) = (swarm_testkit::bin_dir()?, std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from));
+    let scenario = |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
+    let measure_both = |nodes| -> Result<_> {
+        let ours = measure(&bin_dir, scenario(nodes))?;
+        Ok((ours, baseline_dir.as_ref().map(|dir| measure(dir, scenario(nodes)).context("the baseline failed"))))
+    };
+    let small = measure(&bin_dir, scenario(100))?;
+    let ((medium, old_medium), (large, old_large)) = (measure_both(1000)?, measure_both(5000)?);
+    let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(lines).collect();
+    all.push(compare("CPU per task, 5000 against 1000 nodes", (&large, &medium), cpu_per_task, "ms", 1.3));
+    all.push(compare(
+        "CPU per node change, 5000 against 100 nodes",
+        (&large, &small),
+        |r| r.cpu_node_change.as_secs_f64() * 1e3,
+        "ms",
+        2.0,
+    ));
+    let against_baseline: [(_, _, _, Figure, _, _); 5] = [
+        ("create → all running", &large, &old_large, |r| r.start.time.as_secs_f64(), "s", 1.0 / 5.0),
+        ("CPU per task", &large, &old_large, cpu_per_task, "ms", 1.0 / 4.0),
+        ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB", 1.0 / 2.0),
+        ("a follower restarts", &large, &old_large, |r| r.restart.time.as_secs_f64(), "s", 1.0 / 3.0),
+        ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s", 1.0 / 5.0),
+    ];
+    for (step, ours, old, figure, unit, ratio_max) in against_baseline {
+        let label = format!("{} nodes, against the baseline: {step}", ours.scenario.nodes);
+        all.extend(old.as_ref().map(|old| match old {
+            Ok(old) => compare(&label, (ours, old), figure, unit, ratio_max),
+            Err(error) => Measurement { label, ours: format!("{error:#}"), ..Measurement::default() },
+        }));
+    }
+    Ok(all)
 }
 
-fn measure(runs: &[(usize, usize)]) -> Result<Vec<Measurement>> {
+fn measure(bin_dir: &Path, scenario: Scenario) -> Result<RunReport> {
     // The nodes use all cores, because real nodes would each have their own CPUs.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let mut measurements = Vec::new();
-    for (nodes, tasks) in runs {
-        measurements.extend(lines(&runtime.block_on(hollow::run(*nodes, *tasks, |_| {}))?));
+    runtime.block_on(hollow::run(bin_dir, scenario, |what| eprintln!("{}: {what}", bin_dir.display())))
+}
+
+type Figure = fn(&RunReport) -> f64;
+
+/// In milliseconds.
+fn cpu_per_task(report: &RunReport) -> f64 {
+    report.start.cpu.as_secs_f64() * 1000.0 / report.scenario.tasks as f64
+}
+
+fn compare(label: &str, (ours, other): (&RunReport, &RunReport), figure: Figure, unit: &str, ratio_max: f64) -> Measurement {
+    let (ours, other) = (figure(ours), figure(other));
+    Measurement {
+        label: label.to_owned(),
+        ours: format!("{ours:.3} against {other:.3} {unit}"),
+        ratio: format!("{:.2}", ours / other),
+        target: format!("≤ {ratio_max:.2}"),
+        reached: Some(ours <= other * ratio_max),
+        ..Measurement::default()
     }
-    Ok(measurements)
 }
 
 /// Returns one line for each step of a run.
 #[must_use]
 pub fn lines(report: &RunReport) -> Vec<Measurement> {
-    let RunReport { nodes, tasks, start, .. } = report;
+    let RunReport { scenario: Scenario { nodes, tasks, .. }, start, .. } = report;
     let line = |step: &str, ours| Measurement { label: format!("{nodes} nodes, {tasks} tasks: {step}"), ours, ..Measurement::default() };
     let cost = |cost: &Cost| format!("{}, managers' CPU {}", seconds(cost.time), seconds(cost.cpu));
-    let has_target = (*nodes, *tasks) == TARGET;
+    let has_target = report.scenario == TARGET;
     let running = format!("{}, nodes' CPU {}; largest manager {}", cost(start), seconds(report.cpu_nodes), mb(report.rss_running));
     vec![
         line("nodes join", cost(&report.join)),
         Measurement {
-            ratio: format!("{:.3} ms CPU per task", start.cpu.as_secs_f64() * 1000.0 / *tasks as f64),
+            ratio: format!("{:.3} ms CPU per task", cpu_per_task(report)),
             target: if has_target { format!("≤ {} s, ≤ {}", RUNNING_MAX.as_secs(), mb(RSS_MAX)) } else { String::new() },
             reached: has_target.then_some(start.time <= RUNNING_MAX && report.rss_listed <= RSS_MAX),
             ..line("create → all running", running)

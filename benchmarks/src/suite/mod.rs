@@ -27,7 +27,7 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, tables::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, tables::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

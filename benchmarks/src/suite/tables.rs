@@ -3,7 +3,13 @@
 //! The nodes are hollow, so only the control plane counts. Sessions, workers and tables are real; the kernel is not configured.
 
 use crate::benchmark::{Benchmark, Options, millis};
-use crate::{api::Api, hollow::HollowNodes, managers::Managers, report::Measurement, usage::ResourceUsage};
+use crate::{
+    api::Api,
+    hollow::{HollowNodes, NodeKind},
+    managers::Managers,
+    report::Measurement,
+    usage::ResourceUsage,
+};
 use anyhow::{Context, Result, ensure};
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde_json::{Value, json};
@@ -40,7 +46,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
 async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Measurement>> {
     let managers = Managers::start(managers).await?;
-    let hollow = HollowNodes::join(&managers, NODES).await?;
+    let hollow = HollowNodes::join(&managers, NODES, NodeKind::Full).await?;
     let leader = managers.leader().await?.socket();
     // The usual /24 has too few addresses.
     let network = json!({"Name": NETWORK, "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.64.0.0/16"}]}});

@@ -1,0 +1,65 @@
+//! A worker without actors and without an engine: each task is in its desired state at once.
+
+use std::{collections::BTreeMap, sync::Mutex, time::SystemTime};
+use swarm_agent::session::TaskWorker;
+use swarm_protocol::{AgentView, Assignment, Generation, StatusReport};
+use swarm_types::{ContainerStatus, TaskId, TaskState, TaskStatus, Timestamp};
+use tokio::sync::watch;
+
+/// The length of the engine's ids. The managers store one for each task.
+const CONTAINER_ID_LEN: usize = 64;
+
+#[derive(Default)]
+pub(super) struct InstantWorker {
+    tasks: Mutex<Tasks>,
+    changed: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct Tasks {
+    view: AgentView,
+    unreported: BTreeMap<TaskId, TaskStatus>,
+}
+
+impl InstantWorker {
+    fn tasks(&self) -> std::sync::MutexGuard<'_, Tasks> {
+        self.tasks.lock().expect("the lock is not poisoned")
+    }
+}
+
+impl TaskWorker for InstantWorker {
+    fn generation(&self) -> Generation {
+        self.tasks().view.generation
+    }
+
+    async fn assign(&self, assign: Assignment) -> Result<(), String> {
+        let Tasks { view, unreported } = &mut *self.tasks();
+        let changed = view.apply(assign).map_err(|error| error.to_string())?.changed;
+        for task in changed.iter().map(|id| &view.tasks[id]) {
+            let state = task.desired_state.min(TaskState::Shutdown);
+            if state > task.recorded_state {
+                let container = ContainerStatus { container_id: "0".repeat(CONTAINER_ID_LEN), pid: 1, ..ContainerStatus::default() };
+                let (timestamp, message) = (Timestamp::from_system(SystemTime::now()), state.to_string());
+                unreported
+                    .insert(task.id, TaskStatus { timestamp, state, message, container_status: Some(container), ..TaskStatus::default() });
+                self.changed.send_modify(|count| *count += 1);
+            }
+        }
+        Ok(())
+    }
+
+    fn reports_changed(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    async fn unreported(&self) -> Vec<StatusReport> {
+        self.tasks().unreported.iter().map(|(id, status)| StatusReport { task_id: *id, status: status.clone() }).collect()
+    }
+
+    async fn acknowledge(&self, reports: &[StatusReport]) {
+        self.tasks().unreported.retain(|id, status| !reports.iter().any(|report| report.task_id == *id && report.status == *status));
+    }
+
+    /// An acknowledged status is committed, and these managers never lose their state.
+    async fn report_all_again(&self) {}
+}
