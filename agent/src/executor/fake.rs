@@ -192,7 +192,8 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     fn stop<'a>(&'a self, id: &'a ContainerId, _grace: Duration) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             while self.connect()?.stop_hangs {
-                tokio::task::yield_now().await;
+                // A busy loop would keep virtual time from advancing.
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Stop, task).await?;

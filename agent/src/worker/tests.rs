@@ -415,9 +415,7 @@ async fn a_new_task_waits_for_the_port_of_one_that_stops() {
     fixture.engine.state().stop_hangs = true;
     fixture.assign(&[desired(TaskState::Shutdown, &on_port(1)), on_port(2)]).await;
     fixture.reaches(task(2).id, TaskState::Ready).await;
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    tokio::time::sleep(SETTLED).await;
     assert_eq!(fixture.engine.phase(task(2).id), Some(Phase::Created));
     fixture.engine.state().stop_hangs = false;
     fixture.reaches(task(2).id, TaskState::Running).await;

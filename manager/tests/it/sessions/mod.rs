@@ -340,6 +340,10 @@ async fn full_plans_share_an_assignment_and_a_small_plan_does_not_wait() {
         }
     };
     put_full_plans(&agent, 3).await;
+    for _ in 0..10 {
+        agent.send(FromAgent::Heartbeat).await;
+        tokio::time::sleep(Duration::from_millis(90)).await;
+    }
     assert_eq!(agent.receive_assignment().await.tasks.len(), 3);
 
     put_full_plans(&agent, 2).await;
