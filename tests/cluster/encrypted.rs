@@ -162,12 +162,15 @@ fn agent_restarts_lose_no_packet(cluster: &Cluster) -> Result<()> {
     cluster.until("both agents have reconciled their networks", TIMEOUT, || check_connectivity(cluster, "on-sealed"))?;
     ensure!(tunnels() == before, "the tunnel processes changed: {before:?}, {:?}", tunnels());
     let (one, _) = task_pair(cluster, "on-sealed")?;
-    let end = "kill -INT $(cat /tmp/ping.pid); until grep loss /tmp/pings; do :; done;";
+    let end = "kill -INT $(cat /tmp/ping.pid); until grep -q loss /tmp/pings; do :; done; cat /tmp/pings";
     let pings = one.exec(cluster, &["sh", "-c", end])?;
-    ensure!(pings.contains(" 0% packet loss"), "{pings}");
+    let summary = pings.lines().find(|line| line.contains("loss")).context("no summary")?;
+    let sent: usize = summary.split(' ').next().unwrap_or_default().parse()?;
+    // The signal can arrive between the last request and its reply.
+    ensure!(sent > 1 && (0..sent - 1).all(|seq| pings.contains(&format!("seq={seq} "))), "{pings}");
     let (plain, encrypted, marked) = count_packets(cluster, &wire, "sealed")?;
     ensure!(plain == 0 && marked == 0 && encrypted > 0, "{plain} plain, {marked} with the marker, {encrypted} encrypted");
-    println!("during the agent restarts: {}", pings.trim());
+    println!("during the agent restarts: {summary}");
     Ok(())
 }
 
