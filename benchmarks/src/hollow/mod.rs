@@ -27,8 +27,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The number of nodes that request their certificates concurrently.
-const JOINING_MAX: usize = 32;
+/// The number of nodes that join concurrently. They share one address, and a manager limits the handshakes of each address.
+const JOINING_MAX: usize = 24;
 /// How long all nodes may take to join and open their sessions.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The resources that each node reports.
@@ -66,17 +66,18 @@ impl HollowNodes {
         let roots = first.roots.clone();
         let permits = Arc::new(Semaphore::new(JOINING_MAX));
         let mut joining = JoinSet::new();
-        for _ in 1..count {
+        for number in 1..count {
             let (token, roots, permits) = (token.clone(), roots.clone(), Arc::clone(&permits));
             joining.spawn(async move {
                 let _permit = permits.acquire_owned().await?;
-                admit_with(leader, &token, &roots).await
+                let mut node = Node::start(admit_with(leader, &token, &roots).await?, number, kind).await?;
+                tokio::time::timeout(JOIN_TIMEOUT, node.state.wait_for(|state| state.was_accepted)).await??;
+                anyhow::Ok(node)
             });
         }
         let mut nodes = vec![Node::start(first, 0, kind).await?];
-        while let Some(identity) = joining.join_next().await {
-            let number = nodes.len();
-            nodes.push(Node::start(identity??, number, kind).await?);
+        while let Some(node) = joining.join_next().await {
+            nodes.push(node??);
         }
         let joined = Self { nodes };
         joined.wait_for_sessions(None).await?;
