@@ -39,7 +39,7 @@ pub(super) struct EntryEffect {
 }
 
 impl EntryEffect {
-    /// The effect of a snapshot has no network changes. The caller starts a new journal instead.
+    /// `committed` must not be a snapshot. The caller starts a new journal for that.
     pub(super) fn of(committed: &Committed) -> Self {
         let rows = ChangedRows::of(committed);
         let (changes, networks, state) = (rows.count(), rows.network_ids(), &committed.state);
@@ -57,9 +57,6 @@ impl EntryEffect {
 
 /// The nodes whose tasks or configuration an entry changed; `None` means all.
 fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
-    if committed.replaced {
-        return None;
-    }
     let mut nodes = Vec::new();
     for event in &committed.events {
         match event.key {
