@@ -15,6 +15,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("ports, memory and constraints decide the node", filters_apply),
     ("volumes and binds stay on their node", data_decides_the_node),
     ("a Compose project spans the nodes", compose_spans_the_nodes),
+    ("names, filters and images mean the same on all nodes", objects_of_all_nodes_count),
     ("a silent node may have the volume", a_silent_node_blocks_only_its_data),
 ];
 
@@ -126,11 +127,13 @@ fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
         let constraint = json!({"com.docker.swarm.constraints": "node.hostname==h3"});
         let services = json!({
             "db": {"image": WEB_1, "volumes": ["data:/data"], "labels": constraint, "environment": {"VERSION": version}},
+            "logger": {"image": WEB_1, "volumes": ["logs:/logs"], "depends_on": ["db"]},
+            "backup": {"image": WEB_1, "volumes": ["data:/data", "logs:/logs"], "depends_on": ["logger"]},
             "web": {"image": WEB_1, "ports": ["8082:8080"], "depends_on": ["db"], "deploy": {"replicas": 3}, "environment": {"VERSION": version}},
         });
         fs::write(
             cluster.host(1).dir().join("compose.yml"),
-            json!({"name": "shop", "services": services, "volumes": {"data": {}}}).to_string(),
+            json!({"name": "shop", "services": services, "volumes": {"data": {}, "logs": {}}}).to_string(),
         )
     };
     let binary = crate::newer_engine::fetch_engine()?.join("docker-compose");
@@ -150,6 +153,21 @@ fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
     expect_version("2")?;
     expect_stdout(compose("compose down; compose run --rm -T --entrypoint ls db /data")?, "kept")?;
     expect_stdout(compose("compose down --volumes; docker ps -aq; docker volume ls -q; docker network ls -q -f name=shop")?, "")
+}
+
+fn objects_of_all_nodes_count(cluster: &Cluster) -> Result<()> {
+    build(cluster, 2, "mail", 1)?;
+    // The name of the second container is a prefix of the first one's id.
+    let script = "docker network create green >/dev/null
+        near=$(docker run -d --network green $(on h1) mail); name=$(echo $near | cut -c 1-3)
+        docker run -d --network green --name $name $(on h3) mail >/dev/null
+        node_of $name; docker ps -q -f ancestor=mail | wc -l; docker network inspect -f '{{len .Containers}}' green
+        docker rm -f $name >/dev/null; node_of $near";
+    expect_stdout(sh(cluster, script)?, "h3\n2\n2\nh1")?;
+    sh(cluster, "docker ps -f since=any")?.fails_with("is not supported on the cluster socket")?;
+    sh(cluster, "docker rmi mail")?.fails_with("(on node h1)")?;
+    remove_all(cluster)?;
+    expect_stdout(sh(cluster, "docker network rm green; docker rmi mail >/dev/null; docker images -q mail")?, "green")
 }
 
 fn a_silent_node_blocks_only_its_data(cluster: &Cluster) -> Result<()> {

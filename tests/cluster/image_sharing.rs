@@ -22,7 +22,11 @@ const CHECKS: &[Check<Cluster>] = &[
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("image sharing", CheckOrder::Independent, set_up, CHECKS)]
+    let with_managers = || Cluster::formed(3, 1);
+    vec![
+        Scenario::new("image sharing", CheckOrder::Independent, set_up, CHECKS),
+        Scenario::new("image sharing among managers", CheckOrder::Independent, with_managers, &[("the leader dies", the_leader_dies)]),
+    ]
 }
 
 /// Each agent has the default sockets and an empty configuration file.
@@ -217,6 +221,17 @@ fn transfers_survive_faults(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["first", "second", "third"])
 }
 
+/// The worker builds, a follower creates the service, and the other follower runs it.
+fn the_leader_dies(cluster: &Cluster) -> Result<()> {
+    build(cluster, 4, "far", 1)?;
+    throttle(cluster, 4, true)?;
+    sh(cluster, 2, "$SWARM service create -d --name far --restart-condition none --constraint node.hostname==h3 far")?.ok()?;
+    wait_for_progress(cluster, "far", "fetching far from h4: ")?;
+    cluster.agent(1).manager().context("no manager")?.kill()?;
+    throttle(cluster, 4, false)?;
+    wait_for_version(cluster, "far", 1, 1)
+}
+
 fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
     let deploy = || swarm_stdout(cluster, "service update -d --update-parallelism 0 --image moved moved");
     build(cluster, 1, "moved", 1)?;
@@ -228,6 +243,8 @@ fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
     cluster.agent(2).stop()?;
     deploy()?;
     ensure!(image_of(cluster, "moved")? == pinned, "the silent builder changed the image");
+    let run = "DOCKER_HOST=unix:///run/swarm/cluster.sock $NEW_DOCKER run --rm moved cat /version";
+    expect_stdout(sh(cluster, 1, run)?, "2")?;
     cluster.agent(2).start_again()?;
     cluster.until("the session of the builder", LONG_TIMEOUT, || {
         sh(cluster, 1, "DOCKER_HOST=unix:///run/swarm/cluster.sock $DOCKER images -f label=com.docker.swarm.node.name=h2")?.ok()
@@ -235,6 +252,14 @@ fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
     sh(cluster, 1, "$DOCKER tag moved moved:backup")?.ok()?;
     deploy()?;
     ensure!(image_of(cluster, "moved")? == pinned, "another tag changed the image");
+    // The cache returns the older image, and the agent remembers the time of its tag longer than the engine does.
+    build(cluster, 1, "moved", 1)?;
+    cluster.until("the first build again", LONG_TIMEOUT, || expect_stdout(sh(cluster, 1, run)?, "1"))?;
+    let engine_events = "for n in $(seq 130); do $DOCKER volume rm $($DOCKER volume create); done";
+    sh(cluster, 1, engine_events)?.ok()?;
+    cluster.agent(1).restart()?;
+    cluster.wait_ready(1, 2)?;
+    cluster.until("the first build after a restart", LONG_TIMEOUT, || expect_stdout(sh(cluster, 1, run)?, "1"))?;
     remove(cluster, &["moved"])
 }
 

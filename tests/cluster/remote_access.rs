@@ -27,6 +27,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the cluster or the node forbids it", faults::settings_forbid_the_access),
     ("a killed manager", faults::a_killed_manager_breaks_only_its_streams),
     ("a node that is cut off", faults::a_lost_node_ends_its_streams),
+    ("a hung engine", faults::a_hung_engine_fails_its_requests),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

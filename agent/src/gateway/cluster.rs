@@ -28,14 +28,14 @@ use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use serde::Deserialize as _;
 use serde_json::Value;
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use swarm_protocol::{
+    images::{ImageName, SearchKind},
     node_stream::{AccessRecord, NodeSummary},
     paths,
 };
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::NodeId;
 use tokio::time::timeout;
 
 /// The time for a node to connect, and for its engine to list objects.
@@ -61,6 +61,12 @@ impl Gateway {
         let (method, path) = (request.method().clone(), target.path.as_str());
         let volume = path.strip_prefix("/volumes/");
         if let Some(merged) = MergedRequest::of(&method, path) {
+            match merged {
+                MergedRequest::Network => return self.inspect_network_on_cluster(request, target).await,
+                MergedRequest::ImageRemoval => self.remove_copies(target).await?,
+                MergedRequest::Containers => reject_relative_filters(target)?,
+                _ => {}
+            }
             return match (self.fetch_merged(merged, &method, target).await, volume.filter(|_| method == Method::GET)) {
                 (Err(error), Some(name)) if error.status == StatusCode::NOT_FOUND => {
                     let placeholder = target.at(format!("/volumes/{}", placeholder_name(name)));
@@ -143,16 +149,36 @@ impl Gateway {
     }
 
     async fn fetch_merged(&self, request: MergedRequest, method: &Method, target: &Target) -> Result<Response<Body>, ApiError> {
+        let (mut merged, warnings) = self.merge_responses(request, method, target).await?;
+        if let (MergedRequest::Volumes, Some(fields)) = (request, merged.as_object_mut()) {
+            let of_engines = fields.get("Warnings").and_then(Value::as_array).into_iter().flatten().cloned();
+            let all = of_engines.chain(warnings.iter().map(|warning| warning.as_str().into())).collect();
+            fields.insert("Warnings".to_owned(), Value::Array(all));
+        }
+        let mut response = reply::json(StatusCode::OK, &merged);
+        for warning in warnings.iter().take(WARNING_HEADERS_MAX) {
+            let text = format!("199 - \"{:.300}\"", warning.replace(|c: char| !c.is_ascii_graphic() || "\"\\".contains(c), " "));
+            response.headers_mut().append(header::WARNING, HeaderValue::try_from(text).expect("the text is printable ASCII"));
+        }
+        Ok(response)
+    }
+
+    /// Also returns a warning for each node that is left out.
+    pub(super) async fn merge_responses(
+        &self,
+        request: MergedRequest,
+        method: &Method,
+        target: &Target,
+    ) -> Result<(Value, Vec<String>), ApiError> {
         let (nodes, target) = self.select_nodes(target).await?;
         let target = &target;
         let fetch = |node: NodeSummary| async move { (self.fetch_part(&node, request, method.clone(), target).await, node) };
         let mut results: Vec<_> = stream::iter(nodes).map(fetch).buffer_unordered(CONCURRENT_NODES_MAX).collect().await;
         results.sort_by(|(_, one), (_, other)| one.hostname.cmp(&other.hostname));
         if request == MergedRequest::Inspection {
-            // As for a new container, the newest build of a tag counts.
-            let times =
-                |image: &Value| [&image["Created"], &image["Metadata"]["LastTagTime"]].map(|time| Timestamp::deserialize(time).ok());
-            results.sort_by_key(|(part, node)| Reverse((part.as_ref().ok().map(times), self.is_this_node(node.id))));
+            let ids: BTreeSet<_> = results.iter().filter_map(|(part, _)| part.as_ref().ok()?["Id"].as_str()).collect();
+            let builder = if ids.len() > 1 { self.builder_of(target).await } else { None };
+            results.sort_by_key(|(_, node)| Reverse((Some(node.id) == builder, self.is_this_node(node.id))));
         }
         let (mut parts, mut errors, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (result, node) in results {
@@ -176,18 +202,30 @@ impl Gateway {
             return Err(error.unwrap_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, "the filters select no node")));
         }
         let limit = parameter(target, "limit").and_then(|text| text.parse().ok()).filter(|limit| *limit > 0);
-        let mut merged = request.merge(parts, limit.unwrap_or(usize::MAX));
-        if let (MergedRequest::Volumes, Some(fields)) = (request, merged.as_object_mut()) {
-            let of_engines = fields.get("Warnings").and_then(Value::as_array).into_iter().flatten().cloned();
-            let all = of_engines.chain(warnings.iter().map(|warning| warning.as_str().into())).collect();
-            fields.insert("Warnings".to_owned(), Value::Array(all));
+        Ok((request.merge(parts, limit.unwrap_or(usize::MAX)), warnings))
+    }
+
+    /// Returns the node whose build of a tag a new container would get.
+    async fn builder_of(&self, inspection: &Target) -> Option<NodeId> {
+        let name = ImageName::parse(inspection.path.strip_prefix("/images/")?.strip_suffix("/json")?)?;
+        let located = self.images.as_ref()?.locate(&name, SearchKind::ForClient).await;
+        Some(located.inspect_err(|error| tracing::warn!(image = %name, %error, "could not look for the newest build")).ok()??.1.node)
+    }
+
+    /// Removes the copies that the agents keep of the build under a tag, unless the build has another tag.
+    async fn remove_copies(&self, removal: &Target) -> Result<(), ApiError> {
+        let Some(name) = removal.path.strip_prefix("/images/").and_then(ImageName::parse) else { return Ok(()) };
+        let list = removal.at("/images/json").with_query(Filters::default().query_with("reference", name.repository()));
+        let (images, _) = self.merge_responses(MergedRequest::Images, &Method::GET, &list).await?;
+        for image in images.as_array().into_iter().flatten() {
+            let tags = image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            let (copies, others): (Vec<_>, Vec<_>) = tags.partition(|tag| ImageName::from_agent_tag(tag).is_some());
+            for copy in copies.into_iter().filter(|_| others == [name.to_string()]) {
+                let target = removal.at(format!("/images/{copy}")).with_query(&removal.query);
+                self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await?;
+            }
         }
-        let mut response = reply::json(StatusCode::OK, &merged);
-        for warning in warnings.iter().take(WARNING_HEADERS_MAX) {
-            let text = format!("199 - \"{:.300}\"", warning.replace(|c: char| !c.is_ascii_graphic() || "\"\\".contains(c), " "));
-            response.headers_mut().append(header::WARNING, HeaderValue::try_from(text).expect("the text is printable ASCII"));
-        }
-        Ok(response)
+        Ok(())
     }
 
     async fn fetch_part(&self, node: &NodeSummary, request: MergedRequest, method: Method, target: &Target) -> Result<Value, ApiError> {
@@ -221,14 +259,26 @@ impl Gateway {
         let node_id = response.extensions().get::<NodeId>().copied().or(self.membership.view().node_id);
         let node = nodes.iter().find(|node| Some(node.id) == node_id && response.status().is_success());
         let Some(node) = node else { return Ok(response) };
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|_| invalid_response())?;
-        let mut container: Value = serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid_response())?;
+        let mut container = read_json(response).await?;
         set_node_field(&mut container, node);
         if let Some(config) = container.get_mut("Config") {
             set_entry(config, "Labels", LABEL_NODE_NAME, &node.hostname);
         }
         Ok(reply::json(StatusCode::OK, &container))
     }
+}
+
+pub(super) async fn read_json(response: Response<Body>) -> Result<Value, ApiError> {
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|_| invalid_response())?;
+    serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid_response())
+}
+
+/// Only one engine knows the container that these filters name, so the list would lack the other nodes.
+fn reject_relative_filters(target: &Target) -> Result<(), ApiError> {
+    let filters = Filters::of(&target.query).unwrap_or_default();
+    ["before", "since"].into_iter().find(|key| !filters.words(key).is_empty()).map_or(Ok(()), |key| {
+        Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, format!("the filter {key} is not supported on the cluster socket; use --last")))
+    })
 }
 
 pub(super) fn parameter(target: &Target, name: &str) -> Option<String> {

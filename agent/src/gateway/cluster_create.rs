@@ -8,7 +8,7 @@
 use super::{
     Gateway, Target, body,
     cluster::parameter,
-    container_needs::{ContainerNeeds, HostObject, LABEL_RESERVATION},
+    container_needs::{ContainerNeeds, HostObject, LABEL_COMPOSE_PROJECT, LABEL_RESERVATION},
     merge::set_entry,
     networks::parse_success,
     node_client::error_of,
@@ -42,8 +42,19 @@ impl Gateway {
         let mut config = config.map_err(|error| body::BodyError::Json(error.to_string()))?;
         let needs = ContainerNeeds::of(&config)?;
         let image = config["Image"].as_str().unwrap_or_default().to_owned();
-        let request = SurveyRequest { container_name: requested_name(target), image: image.clone(), objects: needs.objects.clone() };
+        let compose_project = config["Labels"][LABEL_COMPOSE_PROJECT].as_str().map(str::to_owned);
+        let (container_name, objects) = (requested_name(target), needs.objects.clone());
+        let mut request = SurveyRequest { container_name, image: image.clone(), objects, compose_project };
         let origin = self.locate_image(&image).await?;
+        let use_copy = |config: &mut Value, pinned: &ImageName| {
+            config["Image"] = pinned.agent_tag().into();
+            set_entry(config, "Labels", LABEL_IMAGE, &image);
+        };
+        // The builder is away, and the tag names older builds on the other nodes.
+        if let Some((deployed, _)) = origin.as_ref().filter(|(name, _)| ImageName::parse(&image).as_ref() != Some(name)) {
+            request.image = deployed.agent_tag();
+            use_copy(&mut config, deployed);
+        }
         let (mut pinned, mut fetched_by) = (None::<ImageName>, BTreeSet::new());
         loop {
             let queued_at = Instant::now();
@@ -76,8 +87,7 @@ impl Gateway {
                 continue;
             }
             if let Some(pinned) = pinned.filter(|_| !has_image(report)) {
-                config["Image"] = pinned.agent_tag().into();
-                set_entry(&mut config, "Labels", LABEL_IMAGE, &image);
+                use_copy(&mut config, &pinned);
             }
             set_entry(&mut config, "Labels", LABEL_RESERVATION, &json!(needs.reservation).to_string());
             self.place_volumes(node, report, &survey).await?;
@@ -119,6 +129,10 @@ impl Gateway {
             .any(|object| matches!(object, HostObject::Path(_)) && holders(survey, object).len() < survey.nodes.len())
         {
             placement.candidates.retain(|node, _| self.is_this_node(*node));
+            chosen = place_again(&placement).await?.unwrap_or(chosen);
+        } else if survey.nodes.iter().any(|(_, report)| !report.unplaced_volumes.is_empty()) {
+            // Another service of the Compose project may need the new volume together with an older one.
+            placement.candidates.retain(|id, _| survey.nodes.iter().any(|(node, report)| node.id == *id && report.has_project_volume));
             chosen = place_again(&placement).await?.unwrap_or(chosen);
         }
         Ok(chosen)

@@ -2,7 +2,9 @@
 
 use super::{
     Gateway, Target, body,
-    reply::{Body, relay},
+    cluster::read_json,
+    merge::MergedRequest,
+    reply::{self, Body, relay},
     status::ApiError,
 };
 use http::{Method, Request, Response, StatusCode};
@@ -28,13 +30,26 @@ impl Gateway {
         self.create_network(spec.to_string().into(), target).await
     }
 
+    /// `GET /networks/{id}`. A network of the cluster lists the containers of all nodes.
+    pub(super) async fn inspect_network_on_cluster(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
+        let response = self.serve_on_this_node(request, target).await?;
+        if !response.status().is_success() {
+            return Ok(response);
+        }
+        let mut network = read_json(response).await?;
+        if let Some(id) = network["Id"].as_str().filter(|_| network["Scope"] == "swarm") {
+            let (mut merged, _) = self.merge_responses(MergedRequest::Network, &Method::GET, &target.at(format!("/networks/{id}"))).await?;
+            network["Containers"] = merged["Containers"].take();
+        }
+        Ok(reply::json(StatusCode::OK, &network))
+    }
+
     /// `POST /networks/{id}/connect` and `disconnect`, on the node of the container.
     pub(super) async fn connect_on_cluster(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let mut config: Value = body::read_json(request.into_body()).await?;
         let name = config["Container"].as_str().unwrap_or_default().to_owned();
-        let is_local = self.inspect_at_engine(&name).await?.status != StatusCode::NOT_FOUND;
         let mut node = self.membership.view().node_id;
-        if let Some(container) = if is_local { None } else { self.find_container(&name).await? } {
+        if let Some(container) = self.find_unless_local(&name).await? {
             let operation = target.path.rsplit('/').next();
             self.record_access(&container, operation, [("path".to_owned(), target.path.clone())].into()).await?;
             (node, config["Container"]) = (Some(container.node), container.container_id.into());

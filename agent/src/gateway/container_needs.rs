@@ -11,9 +11,10 @@ use swarm_types::{ENGINE_NETWORKS, standalone::ContainerReservation};
 const LABEL_CONSTRAINTS: &str = "com.docker.swarm.constraints";
 /// Holds the [`ContainerReservation`] as JSON, because the engine's list shows neither memory nor the ports of a created container.
 pub(super) const LABEL_RESERVATION: &str = "com.docker.swarm.reservation";
+pub(super) const LABEL_COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// Together they identify a replica of a Compose service, whose successor Compose creates before it removes the replica.
 const COMPOSE_LABELS: [&str; 4] =
-    ["com.docker.compose.project", "com.docker.compose.service", "com.docker.compose.container-number", "com.docker.compose.oneoff"];
+    [LABEL_COMPOSE_PROJECT, "com.docker.compose.service", "com.docker.compose.container-number", "com.docker.compose.oneoff"];
 
 /// An object of one host. A container that refers to it goes to a node that has it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

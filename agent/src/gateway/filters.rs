@@ -17,15 +17,18 @@ impl Filters {
 
     /// Returns a query with one more filter value.
     pub(super) fn query_with(&self, key: &str, word: &str) -> String {
-        let Self(mut filters) = self.clone();
-        let is_listed = filters.values().any(Value::is_array);
-        let values = filters.entry(key).or_insert(Value::Null);
-        match values {
+        let mut filters = self.clone();
+        filters.add(key, word);
+        format!("?filters={}", percent_encoded(&Value::Object(filters.0).to_string()))
+    }
+
+    pub(super) fn add(&mut self, key: &str, word: &str) {
+        let is_listed = self.0.values().any(Value::is_array);
+        match self.0.entry(key).or_insert(Value::Null) {
             Value::Array(list) => list.push(word.into()),
             Value::Object(map) => drop(map.insert(word.to_owned(), true.into())),
             other => *other = if is_listed { json!([word]) } else { json!({ word: true }) },
         }
-        format!("?filters={}", percent_encoded(&Value::Object(filters).to_string()))
     }
 
     pub(super) fn words(&self, key: &str) -> Vec<&str> {

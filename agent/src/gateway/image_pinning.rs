@@ -93,7 +93,7 @@ impl Gateway {
         let images = self.images.as_ref()?;
         let pinned = async {
             // The registry of a pulled image is only unavailable. Its copy may be old, and is for one platform.
-            let located = images.locate(name, SearchKind::ForService).await?.filter(|(_, source)| !source.copy.is_in_registry);
+            let located = images.locate(name, SearchKind::ForClient).await?.filter(|(_, source)| !source.copy.is_in_registry);
             let Some((stored_name, source)) = located else { return Ok(None) };
             let pinned = images.pin(source.node, &stored_name).await?;
             tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");

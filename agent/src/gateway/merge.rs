@@ -3,7 +3,10 @@
 use super::volume_placeholder::show_as_requested;
 use http::Method;
 use serde_json::{Value, json};
-use std::{cmp::Reverse, collections::HashMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashMap},
+};
 use swarm_protocol::node_stream::NodeSummary;
 
 /// Names the node of a container, an image or a volume. As a filter it selects nodes.
@@ -20,6 +23,8 @@ pub(super) enum MergedRequest {
     /// Inspects an image or a volume on the first node that has it.
     Inspection,
     ImageRemoval,
+    /// Only its containers are meaningful after the merge.
+    Network,
 }
 
 impl MergedRequest {
@@ -31,6 +36,7 @@ impl MergedRequest {
             ("GET", ["system", "df"]) => Some(Self::DiskUsage),
             ("GET", ["images", .., "json"] | ["volumes", _]) => Some(Self::Inspection),
             ("POST", ["containers" | "images" | "volumes" | "networks" | "build", "prune"]) => Some(Self::Prune),
+            ("GET", ["networks", id]) if !id.is_empty() => Some(Self::Network),
             ("DELETE", ["images", _, ..]) => Some(Self::ImageRemoval),
             _ => None,
         }
@@ -38,7 +44,7 @@ impl MergedRequest {
 
     /// Whether most nodes respond with 404.
     pub(super) fn names_one_object(self) -> bool {
-        matches!(self, Self::Inspection | Self::ImageRemoval)
+        matches!(self, Self::Inspection | Self::ImageRemoval | Self::Network)
     }
 
     /// `limit` is the greatest number of containers in a list.
@@ -66,7 +72,7 @@ impl MergedRequest {
         let lists: &[&str] = match self {
             Self::Containers | Self::Images => &[""],
             Self::Volumes | Self::DiskUsage => &["/Containers", "/Images", "/Volumes"],
-            Self::Prune | Self::Inspection | Self::ImageRemoval => &[],
+            Self::Prune | Self::Inspection | Self::ImageRemoval | Self::Network => &[],
         };
         for pointer in lists {
             for item in response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -110,15 +116,22 @@ fn add(total: &mut Value, part: Value) {
     }
 }
 
-/// Lists an image once for all nodes that have it under the same tags. Its label names these nodes.
+/// Lists an image once for all nodes that have it, with all their tags. Its label names these nodes.
 fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
     let (mut unique, mut positions) = (Vec::<Value>::new(), HashMap::new());
     for image in images {
-        let position = *positions.entry(format!("{} {}", image["Id"], image["RepoTags"])).or_insert(unique.len());
+        let position = *positions.entry(image["Id"].to_string()).or_insert(unique.len());
         match unique.get_mut(position) {
             Some(first) => {
                 let nodes = [&*first, &image].map(|image| image["Labels"][LABEL_NODE_NAME].as_str().unwrap_or_default()).join(",");
                 set_entry(first, "Labels", LABEL_NODE_NAME, &nodes);
+                for field in ["RepoTags", "RepoDigests"] {
+                    let names = [&*first, &image].map(|image| image[field].as_array()).into_iter().flatten().flatten();
+                    let names: BTreeSet<_> = names.filter_map(Value::as_str).filter(|name| !name.starts_with("<none>")).collect();
+                    if !names.is_empty() && first.is_object() {
+                        first[field] = json!(names);
+                    }
+                }
             }
             None => unique.push(image),
         }
@@ -139,6 +152,13 @@ mod tests {
     fn the_limit_keeps_the_newest_containers_of_all_nodes() {
         let merged = merge(MergedRequest::Containers, [json!([{"Created": 1}, 7]), json!([{"Created": 2, "Labels": null}])], 1);
         assert_eq!((&merged[0]["Node"]["Name"], &merged[0]["Labels"][LABEL_NODE_NAME], merged.get(1)), (&json!("h2"), &json!("h2"), None));
+    }
+
+    #[test]
+    fn an_image_appears_once_with_all_its_tags() {
+        let lists = [json!(["shop:1", "shop:2"]), json!(["shop:2"])].map(|tags| json!([{"Id": "a", "RepoTags": tags}]));
+        let expected = json!([{"Id": "a", "RepoTags": ["shop:1", "shop:2"], "Labels": {LABEL_NODE_NAME: "h1,h2"}}]);
+        assert_eq!(merge(MergedRequest::Images, lists, 0), expected);
     }
 
     #[test]

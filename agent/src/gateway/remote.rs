@@ -3,12 +3,12 @@
 //! A name is resolved by this host's engine first, then by the tasks in the manager's state, then by the engines of all other nodes.
 //!
 //! Invariants:
-//! - A request for a container of this host never waits for the manager or for another node.
+//! - On the ordinary socket, a request for a container of this host never waits for the manager or for another node.
 //! - A name that cannot be resolved stays "not found", so that the tools of this host work during an outage of the cluster.
 //! - The manager records an operation before the node receives it.
 
 use super::{
-    Gateway, Target, body,
+    Gateway, Scope, Target, body,
     container_call::{ContainerCall, remote_exec_id, split_exec_path, split_remote_exec_id},
     networks::parse_success,
     node_client::{RESPONSE_BYTES_MAX, error_of, node_failure},
@@ -18,7 +18,7 @@ use super::{
     target::{BackendUri, query_pairs},
 };
 use crate::{
-    backend::{self, BufferedResponse, ByteStream},
+    backend::{self, BackendError, BufferedResponse, ByteStream},
     membership::ManagerView,
 };
 use bytes::Bytes;
@@ -33,10 +33,12 @@ use swarm_protocol::{
     paths,
 };
 use swarm_types::NodeId;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// A search skips the nodes that have not responded by then. A mistyped name takes this long while a node is cut off.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Further nodes wait. The manager limits the concurrent TLS handshakes.
 pub(super) const CONCURRENT_NODES_MAX: usize = 128;
 /// Short names such as `db` are also hexadecimal, and would match the id of an unrelated container in a large cluster.
@@ -55,10 +57,7 @@ impl Gateway {
         let is_manager = matches!(self.membership.view().manager, ManagerView::Ready | ManagerView::NotReady);
         let call = ContainerCall::of(request.method(), &target.path).filter(|_| is_manager);
         let Some(call) = call else { return self.serve_on_this_node(request, target).await };
-        if self.inspect_at_engine(call.name).await?.status != StatusCode::NOT_FOUND {
-            return self.serve_on_this_node(request, target).await;
-        }
-        let container = self.find_container(call.name).await.map_err(|error| match error.status {
+        let container = self.find_unless_local(call.name).await.map_err(|error| match error.status {
             // `docker rm --force` takes "not found" for success, although a silent node may have the container.
             StatusCode::NOT_FOUND if request.method() == Method::DELETE => {
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.message.replacen("No such container:", "could not find container", 1))
@@ -90,7 +89,46 @@ impl Gateway {
         self.membership.view().node_id == Some(node)
     }
 
-    pub(super) async fn find_container(&self, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
+    /// Returns `None` if the name is left to this host's engine.
+    pub(super) async fn find_unless_local(&self, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
+        let response = self.inspect_at_engine(name).await?;
+        if response.status == StatusCode::NOT_FOUND {
+            return self.find_container(name).await;
+        }
+        let is_prefix =
+            || name.len() < SHORT_ID_CHARS && parse_success::<Value>(&response).unwrap_or_default()["Name"] != format!("/{name}");
+        if self.scope != Scope::Cluster || !is_prefix() {
+            return Ok(None);
+        }
+        // On the cluster socket, as on one host, a name takes precedence over an id prefix.
+        match self.find_container(name).await {
+            Ok(Some(other)) if other.container_name != name => {
+                Err(ApiError::new(StatusCode::BAD_REQUEST, format!("{name} is the prefix of several ids")))
+            }
+            // The silent nodes do not count, as for a prefix on another node.
+            Err(error) if error.status == StatusCode::NOT_FOUND => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Fails a request of another node if the engine hangs. No time limit fits all requests, because a prune may take minutes.
+    pub(super) async fn unless_engine_hangs<T>(&self, response: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+        let hangs = async {
+            loop {
+                sleep(PING_INTERVAL).await;
+                let ping = backend::fetch(self.engine.endpoint(), Method::GET, "/_ping", PING_TIMEOUT, RESPONSE_BYTES_MAX).await;
+                if let Err(BackendError::Timeout { .. }) = ping {
+                    return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's Docker daemon does not respond");
+                }
+            }
+        };
+        tokio::select! {
+            response = response => response,
+            error = hangs => Err(error),
+        }
+    }
+
+    async fn find_container(&self, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
         if let Some(container) = self.nodes.created_container(name) {
             return Ok(Some(container));
         }

@@ -8,19 +8,21 @@ use super::{
     container_filter::ContainerFilter,
     container_networks::{network_of_event, show_cluster_event, show_cluster_networks},
     filters::Filters,
+    networks::parse_success,
     status::ApiError,
     task_containers,
 };
-use crate::backend::BufferedResponse;
+use crate::{backend::BufferedResponse, task_labels::LABEL_IMAGE};
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, value::RawValue};
 use std::collections::BTreeMap;
+use swarm_protocol::images::ImageName;
 
 impl Gateway {
     /// `GET /containers/json`
     pub(super) async fn list_containers(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
-        let (filter, query) = ContainerFilter::split_query(&target.query);
+        let (filter, query) = ContainerFilter::split_query(&self.with_copies_as_ancestors(&target.query).await?);
         self.fetch_edited(&target.with_query(query), |list, backing| {
             if let Some(list) = list.as_array_mut() {
                 edit_summaries(list, backing);
@@ -28,6 +30,23 @@ impl Gateway {
             }
         })
         .await
+    }
+
+    /// Adds the agent's tags to the filter `ancestor`. The engine does not know the name under which a container asked for a fetched image.
+    async fn with_copies_as_ancestors(&self, query: &str) -> Result<String, ApiError> {
+        let mut filters = Filters::of(query).unwrap_or_default();
+        let names: Vec<_> = filters.words("ancestor").into_iter().filter_map(ImageName::parse).collect();
+        if names.is_empty() {
+            return Ok(query.to_owned());
+        }
+        let all = self.fetch_from_engine(Method::GET, &Target::unversioned("/containers/json").with_query("?all=1"), Bytes::new()).await?;
+        for summary in parse_success::<Vec<Value>>(&all).unwrap_or_default() {
+            let requested = summary["Labels"][LABEL_IMAGE].as_str().and_then(|image| ImageName::parse(image.split('@').next()?));
+            if let Some(copy) = summary["Image"].as_str().filter(|_| requested.is_some_and(|name| names.contains(&name))) {
+                filters.add("ancestor", copy);
+            }
+        }
+        Ok(filters.replace_in(query))
     }
 
     /// `GET /containers/{id}/json`

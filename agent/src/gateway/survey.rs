@@ -5,7 +5,8 @@ use super::{
     backing::is_backing_network,
     body,
     cluster::NODE_TIMEOUT,
-    container_needs::{HostObject, LABEL_RESERVATION},
+    container_needs::{HostObject, LABEL_COMPOSE_PROJECT, LABEL_RESERVATION},
+    filters::Filters,
     networks::parse_success,
     node_client::error_of,
     remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
@@ -42,6 +43,7 @@ pub(super) struct SurveyRequest {
     pub(super) container_name: String,
     pub(super) image: String,
     pub(super) objects: BTreeSet<HostObject>,
+    pub(super) compose_project: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub(super) struct NodeSurvey {
     pub(super) local_volumes: BTreeSet<HostObject>,
     /// The create requests of the volumes for which the node has a placeholder, by name.
     pub(super) unplaced_volumes: BTreeMap<String, Value>,
+    /// Whether the node has a volume of the Compose project, other than a placeholder.
+    pub(super) has_project_volume: bool,
     /// The standalone containers that run or are about to start, except the one that the new container replaces.
     pub(super) containers: Vec<ContainerReservation>,
 }
@@ -95,7 +99,7 @@ impl Gateway {
 
     /// `POST` to [`SURVEY_PATH`]
     pub(super) async fn survey_node(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let SurveyRequest { container_name, image, objects } = body::read_json(request.into_body()).await?;
+        let SurveyRequest { container_name, image, objects, compose_project } = body::read_json(request.into_body()).await?;
         let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
         let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
         for container in listed.as_array().into_iter().flatten() {
@@ -114,6 +118,11 @@ impl Gateway {
         if !image.is_empty() {
             let image = self.inspect_object(&Target::unversioned(format!("/images/{image}/json"))).await?;
             survey.image_id = image.and_then(|image| image["Id"].as_str().map(str::to_owned));
+        }
+        if let Some(project) = compose_project {
+            let query = Filters::default().query_with("label", &format!("{LABEL_COMPOSE_PROJECT}={project}"));
+            let listed = self.inspect_object(&Target::unversioned("/volumes").with_query(query)).await?.unwrap_or_default();
+            survey.has_project_volume = listed["Volumes"].as_array().into_iter().flatten().any(|volume| requested_volume(volume).is_none());
         }
         for object in objects {
             if let HostObject::Volume(name) = &object

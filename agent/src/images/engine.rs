@@ -119,7 +119,17 @@ impl ImageEngine {
     }
 
     pub(super) async fn save(&self, id: &str) -> Result<Incoming, ImageError> {
-        let request = Request::get(format!("/images/{id}/get")).header(header::HOST, "docker").body(Full::<Bytes>::default());
+        self.get_stream(&format!("/images/{id}/get")).await
+    }
+
+    /// Starts with the events that the engine remembers.
+    pub(super) async fn tag_events(&self) -> Result<Incoming, ImageError> {
+        // `{"type":["image"],"event":["tag"]}`
+        self.get_stream("/events?since=1&filters=%7B%22type%22%3A%5B%22image%22%5D%2C%22event%22%3A%5B%22tag%22%5D%7D").await
+    }
+
+    async fn get_stream(&self, path: &str) -> Result<Incoming, ImageError> {
+        let request = Request::get(path).header(header::HOST, "docker").body(Full::<Bytes>::default());
         let response = timeout(ARCHIVE_TIMEOUT, backend::send(&self.0, request.expect("the path is valid"))).await;
         let response = response.map_err(|_| self.timed_out())??;
         if response.status().is_success() {

@@ -20,6 +20,7 @@ mod layer_store;
 mod managers;
 mod source;
 mod spool;
+mod tag_times;
 
 pub(crate) use error::ImageError;
 pub(crate) use managers::ManagerClient;
@@ -42,6 +43,7 @@ pub(crate) struct Images {
     managers: Arc<watch::Sender<Option<ManagerClient>>>,
     outgoing: Arc<source::OutgoingImages>,
     incoming: Arc<fetch::IncomingImages>,
+    tag_times: Arc<tag_times::TagTimes>,
 }
 
 /// Ends the sharing on drop.
@@ -54,8 +56,10 @@ impl Drop for MembershipGuard {
 }
 
 impl Images {
-    pub(crate) fn new(engine: Endpoint, spool_dir: PathBuf) -> Self {
-        Self { engine: ImageEngine(engine), spool_dir, managers: Arc::default(), outgoing: Arc::default(), incoming: Arc::default() }
+    pub(crate) fn new(engine: Endpoint, state_dir: PathBuf) -> Self {
+        let (tag_times, (managers, outgoing, incoming)) =
+            (Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json"))), Default::default());
+        Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times }
     }
 
     pub(crate) fn join(&self, managers: ManagerClient) -> MembershipGuard {

@@ -85,7 +85,7 @@ impl Images {
         Ok(Some(ImageCopy {
             has_name,
             is_in_registry,
-            created_at: image.created_at(),
+            created_at: image.created_at().max(self.tag_times.get(&query.name, &image.id).unwrap_or_default()),
             tagged_at: image.tagged_at(),
             platform: Platform { architecture: image.architecture, os: image.os },
         }))

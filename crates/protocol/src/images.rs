@@ -111,6 +111,7 @@ pub struct ImageCopy {
     pub has_name: bool,
     /// Whether the engine has pulled or pushed the image under this name. The containerd store does not tell.
     pub is_in_registry: bool,
+    /// The time of the build, or the later time at which the operator gave the image this name.
     pub created_at: Timestamp,
     /// The time of the build or of the last tag, whichever is later. The engine keeps one time for all tags of an image.
     pub tagged_at: Timestamp,
@@ -148,8 +149,6 @@ pub enum SearchKind {
     ForTask,
     /// A client names the image, which may be for any platform.
     ForClient,
-    /// Like `ForClient`, to pin the image of a service.
-    ForService,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -59,7 +59,7 @@ impl NodeStreams {
         check_caller(&state, caller, &name)?;
         let query = ImageQuery { name, accepts_registry_digest };
         // A client may have built the image a moment ago.
-        let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService) && is_manager(&state, caller);
+        let is_client = kind == SearchKind::ForClient && is_manager(&state, caller);
         let ImageSearch { mut sources, response_count } =
             if is_client { self.link.find_image(&query).await } else { self.shared_search(caller, &query)?.await };
         let architecture = |node| state.node(node).map(|node| &node.api.description.platform.architecture);
@@ -73,7 +73,6 @@ impl NodeStreams {
             sources.sort_by_key(|source| Reverse((source.copy.rank(), source.node)));
         }
         if is_client
-            && kind == SearchKind::ForService
             && response_count < state.node_count()
             && let Some((name, source)) = self.newest_deployed(&state, &query.name).await
             && sources.first().is_none_or(|best| best.copy.tagged_at < source.copy.created_at)

@@ -1,6 +1,7 @@
 //! Tests that a stream which cannot continue ends with an error. The docker CLI would otherwise report the success of an exec.
 
 use anyhow::{Context, Result};
+use nix::sys::signal::Signal;
 use swarm_testkit::Cluster;
 use swarm_tests::services::swarm_stdout;
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
@@ -64,4 +65,19 @@ pub(super) fn a_lost_node_ends_its_streams(cluster: &Cluster) -> Result<()> {
     })?;
     cluster.host(3).reconnect()?;
     wait_for_access(cluster)
+}
+
+pub(super) fn a_hung_engine_fails_its_requests(cluster: &Cluster) -> Result<()> {
+    let dockerd = cluster.host(3).dockerd().context("no dockerd")?;
+    dockerd.signal(Signal::SIGSTOP)?;
+    let start = |script: &str| Client::start(cluster, 2, &on_cluster(cluster, script));
+    let ended = (|| {
+        let (top, events, removal) =
+            (start("$SWARM service top web")?, start("$DOCKER events --since 1s --until 0s")?, start("$DOCKER container prune -f")?);
+        top.expect_exit(1, "Docker daemon does not respond")?;
+        events.expect_exit(0, "")?;
+        removal.expect_exit(0, "Total reclaimed space")
+    })();
+    dockerd.signal(Signal::SIGCONT)?;
+    ended.and_then(|()| wait_for_access(cluster))
 }

@@ -127,6 +127,7 @@ impl SessionRunner {
             () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}
             () = self.host.images.remove_old_images(self.host.config.image_gc_threshold) => {}
+            () = self.host.images.record_tag_times() => {}
             () = serve_calls(dialer, stream_calls_rx, self.host.streams_tx) => {}
         }
     }
