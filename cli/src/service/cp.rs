@@ -17,6 +17,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 pub(super) async fn cp(all: bool, source: &str, destination: &str, cli: &Cli) -> CliResult {
     match (split_target(source), split_target(destination)) {
         (Some(_), None) if all => Err(CliError::flags("--all copies only to tasks")),
+        (None, Some(_)) if all && source == "-" => Err(CliError::flags("--all cannot read from the standard input")),
         (Some((target, path)), None) => download(&find_one(target, cli).await?, path, destination, cli).await,
         (None, Some((target, path))) if all => {
             let mut failures = Vec::new();
@@ -42,7 +43,11 @@ fn base_name(source: &str) -> Option<&OsStr> {
 
 async fn download(container: &TaskContainer, source: &str, destination: &str, cli: &Cli) -> CliResult {
     let archive = cli.api.client().get(&format!("{}/archive", container.path)).query("path", source).send().await?;
-    let archive = SyncIoBridge::new(StreamReader::new(archive.stream().map_err(io::Error::other)));
+    let mut archive = StreamReader::new(archive.stream().map_err(io::Error::other));
+    if destination == "-" {
+        return Ok(tokio::io::copy(&mut archive, &mut tokio::io::stdout()).await.map(drop)?);
+    }
+    let archive = SyncIoBridge::new(archive);
     let (name, path) = (base_name(source).map(PathBuf::from), destination.to_owned());
     let unpacked = spawn_blocking(move || unpack(archive, name.as_deref(), &path)).await.map_err(io::Error::other)?;
     unpacked.map_err(|error| format!("could not copy to {destination}: {}", swarm_types::error_chain::chain(&error)).into())
@@ -92,8 +97,12 @@ fn unpack_into(archive: impl Read, name: Option<&Path>, directory: &Path) -> io:
 }
 
 async fn upload(source: &str, container: &TaskContainer, destination: &str, cli: &Cli) -> CliResult {
-    let is_source_directory = std::fs::symlink_metadata(source).map_err(|error| format!("{source}: {error}"))?.is_dir();
     let (client, path) = (cli.api.client(), format!("{}/archive", container.path));
+    if source == "-" {
+        let archive = ReaderStream::with_capacity(tokio::io::stdin(), BUFFER_BYTES);
+        return Ok(client.put(&path).query("path", destination).body_stream("application/x-tar", archive).finish().await?);
+    }
+    let is_source_directory = std::fs::symlink_metadata(source).map_err(|error| format!("{source}: {error}"))?.is_dir();
     let is_directory = match client.head(&path).query("path", format!("{destination}/.")).finish().await {
         Ok(()) => true,
         // The response to `HEAD` has no message. The upload reports every other cause of these statuses.

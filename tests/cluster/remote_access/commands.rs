@@ -29,8 +29,9 @@ pub(super) fn service_commands_reach_all_tasks(cluster: &Cluster) -> Result<()> 
         $SWARM service cp tree/. web:/new; mkdir contents; $SWARM service cp web:/new/. contents; diff -r tree contents
         $SWARM service cp tree/sub/file web:/new/other; $SWARM service cp tree/sub/file web:/new/other
         $SWARM service cp web:/new/other contents; cmp tree/sub/file contents/other
-        $SWARM service exec pair.1 readlink /tmp/tree/link";
-    expect_stdout(sh(cluster, script)?, "sub/file")?;
+        $SWARM service cp web:/new/link - | $SWARM service cp - pair.1:/tmp
+        $SWARM service exec pair.1 readlink /tmp/tree/link; $SWARM service exec pair.1 readlink /tmp/link";
+    expect_stdout(sh(cluster, script)?, "sub/file\nsub/file")?;
     sh(cluster, "$SWARM service cp web:/absent .")?.fails_with("/absent")?;
     sh(cluster, "$SWARM service cp tree web:/absent/below")?.fails_with("/absent")?;
     remove(cluster, &["pair"])
