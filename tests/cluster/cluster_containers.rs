@@ -167,7 +167,11 @@ fn objects_of_all_nodes_count(cluster: &Cluster) -> Result<()> {
     sh(cluster, "docker ps -f since=any")?.fails_with("is not supported on the cluster socket")?;
     sh(cluster, "docker rmi mail")?.fails_with("(on node h1)")?;
     remove_all(cluster)?;
-    expect_stdout(sh(cluster, "docker network rm green; docker rmi mail >/dev/null; docker images -q mail")?, "green")
+    let remove = "docker rmi mail >/dev/null; docker images --format '{{.Tag}}' mail | cut -c 1-6 | sort -u";
+    expect_stdout(sh(cluster, &format!("docker network rm green; {remove}"))?, "green")?;
+    build(cluster, 2, "mail", 2)?;
+    let script = format!("docker service create -d --name mail --replicas 0 mail >/dev/null; {remove}; docker service rm mail");
+    expect_stdout(sh(cluster, &script)?, "pinned\nmail")
 }
 
 fn a_silent_node_blocks_only_its_data(cluster: &Cluster) -> Result<()> {

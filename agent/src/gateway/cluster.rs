@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     backend::{BufferedResponse, ByteStream},
+    chain,
     membership::ManagerView,
 };
 use bytes::Bytes;
@@ -155,12 +156,7 @@ impl Gateway {
             let all = of_engines.chain(warnings.iter().map(|warning| warning.as_str().into())).collect();
             fields.insert("Warnings".to_owned(), Value::Array(all));
         }
-        let mut response = reply::json(StatusCode::OK, &merged);
-        for warning in warnings.iter().take(WARNING_HEADERS_MAX) {
-            let text = format!("199 - \"{:.300}\"", warning.replace(|c: char| !c.is_ascii_graphic() || "\"\\".contains(c), " "));
-            response.headers_mut().append(header::WARNING, HeaderValue::try_from(text).expect("the text is printable ASCII"));
-        }
-        Ok(response)
+        Ok(reply_with_warnings(&merged, &warnings))
     }
 
     /// Also returns a warning for each node that is left out.
@@ -212,18 +208,26 @@ impl Gateway {
         Some(located.inspect_err(|error| tracing::warn!(image = %name, %error, "could not look for the newest build")).ok()??.1.node)
     }
 
-    /// Removes the copies that the agents keep of the build under a tag, unless the build has another tag.
+    /// Removes the copies that the agents keep of the build under a tag, unless the build has another tag or a service needs it.
     async fn remove_copies(&self, removal: &Target) -> Result<(), ApiError> {
         let Some(name) = removal.path.strip_prefix("/images/").and_then(ImageName::parse) else { return Ok(()) };
         let list = removal.at("/images/json").with_query(Filters::default().query_with("reference", name.repository()));
         let (images, _) = self.merge_responses(MergedRequest::Images, &Method::GET, &list).await?;
+        let mut copies = BTreeSet::new();
         for image in images.as_array().into_iter().flatten() {
-            let tags = image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            let (copies, others): (Vec<_>, Vec<_>) = tags.partition(|tag| ImageName::from_agent_tag(tag).is_some());
-            for copy in copies.into_iter().filter(|_| others == [name.to_string()]) {
-                let target = removal.at(format!("/images/{copy}")).with_query(&removal.query);
-                self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await?;
+            let tags = || image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            if tags().filter(|tag| ImageName::from_agent_tag(tag).is_none()).eq([name.to_string()]) {
+                // A node may list anything.
+                copies.extend(tags().filter_map(ImageName::from_agent_tag).filter(|copy| copy.repository() == name.repository()));
             }
+        }
+        let Some(images) = self.images.as_ref().filter(|_| !copies.is_empty()) else { return Ok(()) };
+        let unneeded = images.without_needed(copies).await.map_err(|error| {
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("could not check whether a service needs {name}: {}", chain(&error)))
+        })?;
+        for copy in unneeded {
+            let target = removal.at(format!("/images/{}", copy.agent_tag())).with_query(&removal.query);
+            self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await?;
         }
         Ok(())
     }
@@ -266,6 +270,15 @@ impl Gateway {
         }
         Ok(reply::json(StatusCode::OK, &container))
     }
+}
+
+pub(super) fn reply_with_warnings(merged: &Value, warnings: &[String]) -> Response<Body> {
+    let mut response = reply::json(StatusCode::OK, merged);
+    for warning in warnings.iter().take(WARNING_HEADERS_MAX) {
+        let text = format!("199 - \"{:.300}\"", warning.replace(|c: char| !c.is_ascii_graphic() || "\"\\".contains(c), " "));
+        response.headers_mut().append(header::WARNING, HeaderValue::try_from(text).expect("the text is printable ASCII"));
+    }
+    response
 }
 
 pub(super) async fn read_json(response: Response<Body>) -> Result<Value, ApiError> {

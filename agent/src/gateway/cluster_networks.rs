@@ -2,9 +2,9 @@
 
 use super::{
     Gateway, Target, body,
-    cluster::read_json,
+    cluster::{read_json, reply_with_warnings},
     merge::MergedRequest,
-    reply::{self, Body, relay},
+    reply::{Body, relay},
     status::ApiError,
 };
 use http::{Method, Request, Response, StatusCode};
@@ -37,11 +37,13 @@ impl Gateway {
             return Ok(response);
         }
         let mut network = read_json(response).await?;
-        if let Some(id) = network["Id"].as_str().filter(|_| network["Scope"] == "swarm") {
-            let (mut merged, _) = self.merge_responses(MergedRequest::Network, &Method::GET, &target.at(format!("/networks/{id}"))).await?;
-            network["Containers"] = merged["Containers"].take();
-        }
-        Ok(reply::json(StatusCode::OK, &network))
+        let Some(id) = network["Id"].as_str().filter(|_| network["Scope"] == "swarm") else {
+            return Ok(reply_with_warnings(&network, &[]));
+        };
+        let (mut merged, warnings) =
+            self.merge_responses(MergedRequest::Network, &Method::GET, &target.at(format!("/networks/{id}"))).await?;
+        network["Containers"] = merged["Containers"].take();
+        Ok(reply_with_warnings(&network, &warnings))
     }
 
     /// `POST /networks/{id}/connect` and `disconnect`, on the node of the container.

@@ -183,8 +183,8 @@ impl Gateway {
             (Scope::Cluster, _) => self.serve_on_cluster(request, &target, names_container).await,
             (Scope::Host, true) => self.serve_on_any_node(request, &target).await,
             (Scope::Host, false) => self.serve_on_this_node(request, &target).await,
-            (Scope::NodeStream, true) => self.unless_engine_hangs(self.serve_on_this_node(request, &target)).await,
-            (Scope::NodeStream, false) => self.unless_engine_hangs(self.serve_for_cluster(request, &target)).await,
+            (Scope::NodeStream, true) => self.unless_engine_hangs(Box::pin(self.serve_on_this_node(request, &target))).await,
+            (Scope::NodeStream, false) => self.unless_engine_hangs(Box::pin(self.serve_for_cluster(request, &target))).await,
         }
     }
 

@@ -29,6 +29,13 @@ impl Images {
         }
     }
 
+    /// Drops the images of services, of their previous specs and of running tasks.
+    pub(crate) async fn without_needed(&self, mut names: BTreeSet<ImageName>) -> Result<BTreeSet<ImageName>, ImageError> {
+        let needed = self.managers()?.needed(&names.iter().map(ImageName::to_string).collect()).await?;
+        names.retain(|name| !needed.contains(&name.to_string()));
+        Ok(names)
+    }
+
     async fn free_disk(&self, threshold_percent: u64) -> Result<(), ImageError> {
         let root = self.engine.store().await?.root.ok_or_else(|| std::io::Error::other("the engine's disk is on another host"))?;
         let is_full = || DiskUsage::of(&root).map(|disk| disk.percent >= threshold_percent);
