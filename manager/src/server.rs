@@ -13,7 +13,7 @@ mod request_limits;
 
 pub use connections::{LiveTls, serve};
 pub use extract::{CallError, Msgpack, PeerAddr};
-pub(crate) use extract::{caller, node_of};
+pub(crate) use extract::{INLINE_DECODE_BYTES_MAX, caller, node_of};
 
 use crate::{
     ca,

@@ -1,12 +1,18 @@
 //! Triggers snapshots and purges by the log's size in bytes. openraft only counts entries, and ten thousand entries can take anything from
-//! a few megabytes to ten gigabytes.
+//! a few megabytes to ten gigabytes. A compressed entry takes much longer to apply than its size suggests, so changes count too.
 //!
 //! On a nearly full disk it also triggers a snapshot if that frees space, as it does after removals.
 
 use super::{RaftNode, Tuning};
 use crate::{blocking, disk_space::WriteClass};
 use openraft::error::Fatal;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// A busy log grows by tens of megabytes in this time.
@@ -16,12 +22,16 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 /// A snapshot must free this many bytes plus an eighth of its own size.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 const FREED_DIVISOR: u64 = 8;
+/// A snapshot writes at most this many tasks for each change since the last one.
+const TASKS_PER_CHANGE: u64 = 2;
+/// The usual size of a task in a snapshot, which is not compressed.
+const TASK_BYTES: u64 = 512;
 
 /// Runs until Raft stops.
-pub(super) async fn run(node: RaftNode, tuning: Tuning) {
+pub(super) async fn run(node: RaftNode, tuning: Tuning, changes_since_snapshot: Arc<AtomicU64>) {
     let metrics = node.raft.metrics();
     let mut ticker = tokio::time::interval(CHECK_INTERVAL);
-    let mut compaction = Compaction { node, tuning, triggered_at: 0, measured_at: None };
+    let mut compaction = Compaction { node, tuning, changes_since_snapshot, triggered_at: 0, measured_at: None };
     loop {
         ticker.tick().await;
         if metrics.has_changed().is_err() {
@@ -41,6 +51,7 @@ pub(super) async fn run(node: RaftNode, tuning: Tuning) {
 struct Compaction {
     node: RaftNode,
     tuning: Tuning,
+    changes_since_snapshot: Arc<AtomicU64>,
     /// The end of the log when a snapshot was last triggered.
     triggered_at: u64,
     /// When the state was last measured.
@@ -51,7 +62,8 @@ impl Compaction {
     /// `snapshot`: the index after the last entry in the newest snapshot; `end`: the index after the last one in the log.
     async fn check(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<u64>> {
         let Some(newest) = self.newest_bytes().await else { return Ok(()) };
-        let next_bytes = newest + self.node.log_usage.bytes(snapshot..end);
+        let (changes, tasks) = (self.changes_since_snapshot.load(Ordering::Relaxed), self.node.store().state().task_count() as u64);
+        let next_bytes = newest + self.node.log_usage.bytes(snapshot..end) + changes.min(tasks) * TASK_BYTES;
         self.node.disk_space.expect_snapshot(next_bytes);
         let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();
         let kept_bytes = if is_low_on_space { 0 } else { self.tuning.bytes_for_slow_followers };
@@ -61,7 +73,8 @@ impl Compaction {
         }
         // The metrics omit a snapshot in progress, so only entries after the last trigger count.
         let since = self.node.log_usage.bytes(snapshot.max(self.triggered_at)..end);
-        let is_due = since >= self.tuning.snapshot_interval_bytes && since >= newest;
+        let changes_max = self.tuning.snapshot_interval_changes.max(tasks / TASKS_PER_CHANGE);
+        let is_due = (since >= self.tuning.snapshot_interval_bytes && since >= newest) || changes >= changes_max;
         if is_due || (is_low_on_space && self.would_free_space(newest).await) {
             tracing::debug!(since, newest, is_low_on_space, "a snapshot is due");
             self.node.raft.trigger().snapshot().await?;

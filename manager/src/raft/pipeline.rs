@@ -94,7 +94,23 @@ struct EncodedAppend {
     vote: Vote<u64>,
     before: EntryId,
     last: EntryId,
-    encoded: Bytes,
+    encoded: AppendBody,
+}
+
+#[derive(Clone)]
+struct AppendBody {
+    bytes: Bytes,
+    is_large: bool,
+}
+
+impl AppendBody {
+    /// A compressed entry counts as large, because the follower decodes it before it responds.
+    fn encode(message: &AppendEntriesRequest<TypeConfig>) -> Result<Self, rmp_serde::encode::Error> {
+        let is_compressed =
+            |entry: &Entry<_>| matches!(&entry.payload, EntryPayload::<TypeConfig>::Normal(proposal) if proposal.is_compressed());
+        let bytes = PeerClient::encode(message)?;
+        Ok(Self { is_large: bytes.len() > LARGE_BYTES || message.entries.iter().any(is_compressed), bytes })
+    }
 }
 
 /// A sent request whose response openraft has not consumed.
@@ -158,15 +174,20 @@ impl Follower {
     }
 
     /// Sends a request, replacing any in flight. A large request gets the same timeout as a proposal.
-    fn send(&mut self, (vote, before, last): (Vote<u64>, Option<EntryId>, EntryId), encoded: Bytes, timeout: Duration) -> PendingAppend {
-        let is_large = encoded.len() > LARGE_BYTES;
+    fn send(
+        &mut self,
+        (vote, before, last): (Vote<u64>, Option<EntryId>, EntryId),
+        encoded: AppendBody,
+        timeout: Duration,
+    ) -> PendingAppend {
+        let AppendBody { bytes, is_large } = encoded;
         let timeout = if is_large { QUORUM_TIMEOUT } else { timeout };
         let (sender, response) = watch::channel(None);
         self.in_flight = Some(InFlightAppend { vote, before, last, is_large, response: response.clone() });
         let client = self.client.clone();
         tokio::spawn(async move {
             // The receiver is gone if openraft sent different entries meanwhile.
-            drop(sender.send(Some(Arc::new(client.append_encoded(encoded, timeout).await))));
+            drop(sender.send(Some(Arc::new(client.append_encoded(bytes, timeout).await))));
         });
         PendingAppend { last, is_large, response }
     }
@@ -180,9 +201,9 @@ impl Follower {
 impl ReplicationState {
     fn buffer(&mut self, message: EncodedAppend) {
         self.recent.push_back(message);
-        let mut bytes: usize = self.recent.iter().map(|m| m.encoded.len()).sum();
+        let mut bytes: usize = self.recent.iter().map(|m| m.encoded.bytes.len()).sum();
         while self.recent.len() > MESSAGES_KEPT_MAX || (bytes > BYTES_KEPT_MAX && self.recent.len() > 1) {
-            bytes -= self.recent.pop_front().map_or(0, |m| m.encoded.len());
+            bytes -= self.recent.pop_front().map_or(0, |m| m.encoded.bytes.len());
         }
     }
 }
@@ -223,7 +244,7 @@ impl Pipeline {
         let message = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: Some(before), entries, leader_commit };
         let is_needed = state.followers.values().any(|f| f.matching.is_none_or(|(at, _)| at == vote));
         if is_needed {
-            match PeerClient::encode(&message) {
+            match AppendBody::encode(&message) {
                 Ok(encoded) => state.buffer(EncodedAppend { vote, before, last, encoded }),
                 // The encoding error recurs, and is reported, when openraft sends the entries.
                 Err(_) => state.recent.clear(),
@@ -261,7 +282,7 @@ impl Pipeline {
             Some(in_flight) if in_flight.is_prefix_of(message) && in_flight.is_reusable() => {
                 Ok(PendingAppend { last: in_flight.last, is_large: in_flight.is_large, response: in_flight.response.clone() })
             }
-            _ => Ok(follower.send((message.vote, message.prev_log_id, last), PeerClient::encode(message)?, self.timeout)),
+            _ => Ok(follower.send((message.vote, message.prev_log_id, last), AppendBody::encode(message)?, self.timeout)),
         }
     }
 

@@ -3,6 +3,8 @@
 //! The leader's log, the messages and the followers' logs all hold the same bytes. So the proposing caller encodes its batch, and all later
 //! steps copy bytes. Applying consumes the decoded batches, so an entry that is kept for slow followers holds only its bytes.
 //!
+//! A large entry of the planner or the agents is compressed. Its tasks are nearly equal, and the disk costs more per byte than zstd does.
+//!
 //! Deserializing decodes no batches, because the log also reads entries only to verify them or to send them. A follower calls
 //! [`Proposal::decode`] before it accepts an entry.
 
@@ -22,11 +24,16 @@ use std::{
 use swarm_state::Batch;
 use swarm_types::{
     Actor,
-    limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
+    limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
 };
 
 /// First byte of a MessagePack array whose length follows in four bytes.
 const ARRAY_32: u8 = 0xdd;
+/// First byte of a zstd frame.
+const ZSTD_FRAME: u8 = 0x28;
+const ZSTD_LEVEL: i32 = 1;
+/// About 80 tasks.
+const COMPRESSED_FROM_BYTES: usize = 32 << 10;
 
 /// A batch with its encoding, which is within the size limit.
 pub(crate) struct EncodedBatch {
@@ -69,7 +76,7 @@ impl EncodedBatch {
 /// One log entry's content: the batches of several proposers. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposal {
-    /// A MessagePack array of the batches.
+    /// A MessagePack array of the batches, or a zstd frame that holds it.
     encoded: Bytes,
     /// The batches from decoding until they are applied. Shared by all clones.
     batches: Arc<Mutex<Option<Vec<Batch>>>>,
@@ -82,11 +89,24 @@ impl Proposal {
         encoded.push(ARRAY_32);
         encoded.extend_from_slice(&count.to_be_bytes());
         batches.iter().for_each(|batch| encoded.extend_from_slice(&batch.bytes));
+        // Operators write secrets, and a compressed size would reveal something about them.
+        if encoded.len() >= COMPRESSED_FROM_BYTES && batches.iter().all(|batch| batch.batch.by != Actor::Operator) {
+            encoded = zstd::bulk::compress(&encoded, ZSTD_LEVEL).expect("the level is valid, and the output buffer has the maximal size");
+            encoded.shrink_to_fit();
+        }
         Self::of(encoded.into(), batches.into_iter().map(|batch| batch.batch).collect())
     }
 
     fn of(encoded: Bytes, batches: Vec<Batch>) -> Self {
         Self { encoded, batches: Arc::new(Mutex::new(Some(batches))) }
+    }
+
+    pub(super) fn byte_count(&self) -> usize {
+        self.encoded.len()
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.encoded.first() == Some(&ZSTD_FRAME)
     }
 
     /// Checks that the entry can be applied, and keeps the batches for that.
@@ -99,7 +119,15 @@ impl Proposal {
     /// Takes the batches for applying, or decodes them from the bytes.
     pub fn take(&self) -> Result<Vec<Batch>, rmp_serde::decode::Error> {
         let taken = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
-        taken.map_or_else(|| rmp_serde::from_slice(&self.encoded), Ok)
+        match taken {
+            Some(batches) => Ok(batches),
+            None if self.is_compressed() => {
+                let size = zstd::zstd_safe::get_frame_content_size(&self.encoded).ok().flatten().and_then(|size| size.try_into().ok());
+                let plain = zstd::bulk::decompress(&self.encoded, size.unwrap_or(0).min(ENTRY_BYTES_MAX));
+                rmp_serde::from_slice(&plain.map_err(rmp_serde::decode::Error::InvalidDataRead)?)
+            }
+            None => rmp_serde::from_slice(&self.encoded),
+        }
     }
 }
 
@@ -165,6 +193,18 @@ mod tests {
             assert_eq!(one.clone().take().expect("is read again"), batches);
         }
         assert_eq!(rmp_serde::to_vec_named(&received).expect("is bytes"), sent);
+    }
+
+    #[test]
+    fn only_large_entries_without_an_operator_are_compressed() {
+        for (by, count, is_compressed) in [(Actor::Planner, 1000, true), (Actor::Planner, 10, false), (Actor::Operator, 1000, false)] {
+            let batches = vec![Batch { by, ..batch(1) }; count];
+            let proposal = Proposal::new(batches.iter().cloned().map(|batch| EncodedBatch::new(batch).expect("encodes")).collect());
+            assert_eq!(proposal.encoded.len() < 10 * count, is_compressed, "{count} by {by:?}");
+            let received = |encoded| Proposal { encoded, batches: Arc::default() };
+            assert_eq!(received(proposal.encoded.clone()).take().expect("decodes"), batches);
+            assert!(received(proposal.encoded.slice(..proposal.encoded.len() - 1)).decode().is_err());
+        }
     }
 
     #[test]

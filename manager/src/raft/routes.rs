@@ -6,12 +6,13 @@ use super::{
     membership::Membership,
     message_check::{ImpossibleMessage, LogPosition},
     node::is_membership_committed,
+    proposal::Proposal,
     snapshot_stream::receive_snapshot,
 };
 use crate::{
-    ca,
+    blocking, ca,
     disk_space::{DiskFull, WriteClass},
-    server::{CallError, Msgpack, PeerAddr, caller, node_of},
+    server::{CallError, INLINE_DECODE_BYTES_MAX, Msgpack, PeerAddr, caller, node_of},
     store::Leadership,
 };
 use axum::{
@@ -21,7 +22,7 @@ use axum::{
 };
 use http::StatusCode;
 use openraft::{
-    Snapshot, Vote,
+    Entry, EntryPayload, Snapshot, Vote,
     error::{Fatal, RaftError},
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
@@ -97,22 +98,16 @@ impl From<ImpossibleMessage> for CallError {
     }
 }
 
-/// A request whose entries can all be applied. Any other entry would stop this manager once it commits.
-#[derive(serde::Deserialize)]
-#[serde(try_from = "AppendEntriesRequest<TypeConfig>")]
-pub struct DecodedAppend(AppendEntriesRequest<TypeConfig>);
-
-impl TryFrom<AppendEntriesRequest<TypeConfig>> for DecodedAppend {
-    type Error = rmp_serde::decode::Error;
-
-    fn try_from(request: AppendEntriesRequest<TypeConfig>) -> Result<Self, Self::Error> {
-        for entry in &request.entries {
-            if let openraft::EntryPayload::Normal(proposal) = &entry.payload {
-                proposal.decode()?;
-            }
-        }
-        Ok(Self(request))
-    }
+/// Checks that all entries can be applied. Any other entry would stop this manager once it commits.
+async fn decode_entries(entries: &[Entry<TypeConfig>]) -> Result<(), CallError> {
+    let proposals =
+        entries.iter().filter_map(|entry| if let EntryPayload::Normal(proposal) = &entry.payload { Some(proposal) } else { None });
+    let proposals: Vec<Proposal> = proposals.cloned().collect();
+    let is_slow = proposals.iter().any(Proposal::is_compressed)
+        || proposals.iter().map(Proposal::byte_count).sum::<usize>() > INLINE_DECODE_BYTES_MAX;
+    let decode = move || proposals.iter().try_for_each(Proposal::decode);
+    let bad = |error: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, error.to_string());
+    if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() }.map_err(|error| bad(&error))
 }
 
 /// Handles entries and heartbeats from the leader.
@@ -123,10 +118,11 @@ pub async fn append(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
     Query(to): Query<TargetMember>,
-    Msgpack(DecodedAppend(rpc)): Msgpack<DecodedAppend>,
+    Msgpack(rpc): Msgpack<AppendEntriesRequest<TypeConfig>>,
 ) -> RaftResponse<AppendEntriesResponse<u64>> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
+    decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
     match routes.node.disk_space.check(WriteClass::Removal, 0) {
         Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
@@ -317,10 +313,10 @@ fn membership_status(error: MembershipError) -> CallError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId};
+    use openraft::{CommittedLeaderId, LogId};
 
-    #[test]
-    fn a_follower_refuses_an_entry_that_it_cannot_decode() {
+    #[tokio::test]
+    async fn a_follower_refuses_an_entry_that_it_cannot_decode() {
         const BINARY_OF_ONE_BYTE: [u8; 2] = [0xc4, 1];
         const EMPTY_ARRAY: u8 = 0x90;
         const NEVER_USED: u8 = 0xc1;
@@ -328,14 +324,7 @@ mod tests {
             let proposal = rmp_serde::from_slice(&[&BINARY_OF_ONE_BYTE[..], &[content]].concat()).unwrap();
             let entry =
                 Entry::<TypeConfig> { log_id: LogId::new(CommittedLeaderId::new(1, 1), 0), payload: EntryPayload::Normal(proposal) };
-            let request = AppendEntriesRequest::<TypeConfig> {
-                vote: Vote::new_committed(1, 1),
-                prev_log_id: None,
-                entries: vec![entry],
-                leader_commit: None,
-            };
-            let received = rmp_serde::from_slice::<DecodedAppend>(&rmp_serde::to_vec_named(&request).unwrap());
-            assert_eq!(received.is_ok(), is_accepted);
+            assert_eq!(decode_entries(&[entry]).await.is_ok(), is_accepted);
         }
     }
 }

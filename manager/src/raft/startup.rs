@@ -64,7 +64,7 @@ impl RaftNode {
                 return Err(error);
             }
         };
-        let publisher = machine.publisher();
+        let (publisher, changes_since_snapshot) = (machine.publisher(), Arc::clone(&machine.changes_since_snapshot));
         let config = Config {
             cluster_name: "swarm".into(),
             heartbeat_interval: tuning.heartbeat_ms,
@@ -117,7 +117,7 @@ impl RaftNode {
             clock_fault,
             rejected_snapshot_bytes,
         };
-        node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone()));
+        node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
         node.loops.spawn("elections", elections::run(node.clone(), tuning.election_ms, vote_requests));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));

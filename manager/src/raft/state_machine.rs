@@ -10,7 +10,14 @@ use openraft::{
     EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError, StorageIOError, StoredMembership,
     storage::RaftStateMachine,
 };
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use swarm_raftlog::{SnapshotError, SnapshotStore};
 use swarm_state::State;
 
@@ -31,6 +38,8 @@ pub struct StateMachine {
     disk_space: DiskSpace,
     /// The newest snapshot on the disk at the start, until openraft has asked for it.
     loaded: Option<Snapshot<TypeConfig>>,
+    /// The changes of objects that a restart would apply again.
+    pub(super) changes_since_snapshot: Arc<AtomicU64>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +60,7 @@ impl StateMachine {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let (last_applied, membership) = (meta.last_log_id, meta.last_membership.clone());
         let loaded = Some(Snapshot { meta, snapshot: Box::new(StateSnapshot(state.clone())) });
-        Ok(Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded })
+        Ok(Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded, changes_since_snapshot: Arc::default() })
     }
 
     #[must_use]
@@ -118,6 +127,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             };
             self.state.skip(index);
+            self.changes_since_snapshot.fetch_add(events.len() as u64, Ordering::Relaxed);
             self.publisher.publish(index, self.state.clone(), events);
             outcomes.push(outcome);
         }
@@ -125,6 +135,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
+        self.changes_since_snapshot.store(0, Ordering::Relaxed);
         StateSnapshotBuilder {
             state: self.state.clone(),
             meta: self.meta(),
@@ -141,6 +152,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // `RaftNode::install_snapshot` has normally written the file already.
         save(&self.snapshots, meta, &snapshot.0, &self.disk_space).await?;
         self.state = snapshot.0;
+        self.changes_since_snapshot.store(0, Ordering::Relaxed);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         if let Some(last) = meta.last_log_id {

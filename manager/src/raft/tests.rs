@@ -138,6 +138,17 @@ async fn a_lagging_learner_neither_votes_nor_blocks_writes() {
 }
 
 #[tokio::test]
+async fn many_changes_in_few_bytes_cause_a_snapshot() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (node, _) = leader_in(dir.path(), &Tuning { snapshot_interval_changes: WRITES.into(), ..Tuning::default() }).await;
+    join_all((1..=WRITES).map(|n| create_node(&node, n))).await;
+    let mut metrics = node.raft.metrics();
+    let snapshot = tokio::time::timeout(Duration::from_secs(60), metrics.wait_for(|m| m.snapshot.is_some())).await;
+    drop(snapshot.expect("in time").expect("consensus runs"));
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn the_log_is_never_purged_beyond_the_snapshot_on_the_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let count = |state: &State| state.nodes().count();

@@ -21,6 +21,8 @@ pub struct Tuning {
     /// Log bytes between two snapshots. The size of the newest snapshot applies if it is larger, so that snapshots never cause more writes
     /// than the log.
     pub snapshot_interval_bytes: u64,
+    /// Changes of objects between two snapshots. Half the number of tasks applies if it is larger.
+    pub snapshot_interval_changes: u64,
     /// Entries kept behind a snapshot for slow followers.
     pub entries_for_slow_followers: u64,
     /// Limits the bytes of those entries. Slower followers receive the snapshot.
@@ -36,6 +38,7 @@ impl Default for Tuning {
             election_ms: (300, 500),
             snapshot_interval: 10_000,
             snapshot_interval_bytes: 64 << 20,
+            snapshot_interval_changes: 100_000,
             entries_for_slow_followers: 500,
             bytes_for_slow_followers: 32 << 20,
             old_snapshots: 0,

@@ -17,7 +17,7 @@ use swarm_types::{
 };
 
 /// A larger message is decoded on a blocking thread, so that it does not delay heartbeats.
-const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
+pub(crate) const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
 
 /// The source address of the connection.
 #[derive(Debug, Clone, Copy)]
