@@ -14,6 +14,7 @@
 pub mod apply;
 pub mod change;
 mod claims;
+mod layered_map;
 mod name;
 pub mod objects;
 pub mod snapshot;

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 ///
 /// A write to a persistent map copies the neighbouring keys. Integers are cheap to copy, whereas each shared string needs an update of its
 /// reference count. Two names share a key only through a 128-bit hash collision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct NameKey(u128);
 
 impl NameKey {

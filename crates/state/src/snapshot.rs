@@ -6,10 +6,16 @@
 use crate::{Object, State};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
 use swarm_types::limits::SNAPSHOT_OBJECT_BYTES_MAX;
 
 const FORMAT: u8 = 1;
+/// Holds most tasks without a reallocation.
+const USUAL_FRAME_BYTES: usize = 1000;
+const GROUP_OBJECTS: u16 = 512;
+const QUEUED_GROUPS_MAX: usize = 8;
+
 #[derive(Serialize, Deserialize)]
 struct Header {
     applied: u64,
@@ -84,9 +90,18 @@ impl State {
         }
         let header: Header = read_frame(input)?;
         let mut state = Self { applied: header.applied, ..Self::default() };
-        for _ in 0..header.objects {
-            state.put(read_frame::<Object>(input)?);
-        }
+        // Decoding and indexing take about the same time, so they run in two threads.
+        let (objects_tx, objects_rx) = mpsc::sync_channel::<Vec<Object>>(QUEUED_GROUPS_MAX);
+        thread::scope(|scope| {
+            thread::Builder::new().spawn_scoped(scope, || objects_rx.into_iter().flatten().for_each(|object| drop(state.put(object))))?;
+            for first in (0..header.objects).step_by(GROUP_OBJECTS.into()) {
+                let count = (header.objects - first).min(GROUP_OBJECTS.into());
+                // The scope reports the panic of a receiver that is gone.
+                drop(objects_tx.send((0..count).map(|_| read_frame(input)).collect::<Result<_, _>>()?));
+            }
+            drop(objects_tx);
+            Ok::<_, SnapshotError>(())
+        })?;
         state.changed = header.changed.into_iter().collect();
         Ok(state)
     }
@@ -106,7 +121,8 @@ impl Write for ByteCounter {
 }
 
 fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), SnapshotError> {
-    let bytes = rmp_serde::to_vec_named(value)?;
+    let mut bytes = Vec::with_capacity(USUAL_FRAME_BYTES);
+    rmp_serde::encode::write_named(&mut bytes, value)?;
     let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= SNAPSHOT_OBJECT_BYTES_MAX);
     out.write_all(&length.ok_or(SnapshotError::Length(bytes.len()))?.to_be_bytes())?;
     out.write_all(&bytes)?;

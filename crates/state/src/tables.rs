@@ -2,7 +2,10 @@
 //!
 //! Iterators yield tasks in an order that may differ between managers, and all other objects in id order.
 
-use crate::{Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, name::NameKey, task_table::TaskTable};
+use crate::{
+    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, layered_map::LayeredMap, name::NameKey,
+    task_table::TaskTable,
+};
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
@@ -31,8 +34,8 @@ pub struct State {
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
     pub(crate) addresses: OrdMap<(NetworkId, IpAddr), Key>,
-    pub(crate) secrets_by_name: OrdMap<NameKey, SecretId>,
-    pub(crate) configs_by_name: OrdMap<NameKey, ConfigId>,
+    pub(crate) secrets_by_name: LayeredMap<NameKey, SecretId>,
+    pub(crate) configs_by_name: LayeredMap<NameKey, ConfigId>,
     /// The number of references to each template. A zero entry stays until the template is deleted.
     pub(crate) spec_uses: OrdMap<SpecId, u64>,
     /// Log index of the last change of each table.
@@ -400,7 +403,7 @@ impl State {
 
 fn put_named<Id: Ord + Copy>(
     objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
-    names: &mut OrdMap<NameKey, Id>,
+    names: &mut LayeredMap<NameKey, Id>,
     new: Arc<PayloadObject<Id>>,
 ) -> Option<Arc<PayloadObject<Id>>> {
     let (id, name) = (new.id, NameKey::of(&new.spec.name));
@@ -414,7 +417,7 @@ fn put_named<Id: Ord + Copy>(
 
 fn delete_named<Id: Ord + Copy>(
     objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
-    names: &mut OrdMap<NameKey, Id>,
+    names: &mut LayeredMap<NameKey, Id>,
     id: Id,
 ) -> Option<Arc<PayloadObject<Id>>> {
     let old = objects.remove(&id)?;
