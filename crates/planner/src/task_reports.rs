@@ -1,7 +1,7 @@
 //! Checks the task statuses that agents report, and turns them into changes.
 
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_state::{Change, Object, State, Task};
+use swarm_state::{Change, Key, Object, State, Task};
 use swarm_types::{Actor, NodeId, TaskId, TaskState, TaskStatus, Timestamp};
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -30,6 +30,10 @@ pub fn record_statuses(state: &State, node: NodeId, reports: &[(TaskId, TaskStat
     for (id, status) in newest {
         match record(state, node, id, status, now) {
             Ok(None) => {}
+            // The next pass would delete the task, so its last status needs no write of its own.
+            Ok(Some(task)) if task.desired_state >= TaskState::Remove && task.status.state.is_terminal() => {
+                recorded.changes.push(Change::Delete { replaces: task.version, key: Key::Task(id) });
+            }
             Ok(Some(task)) => recorded.changes.push(Change::update(Object::Task(Arc::new(task)))),
             Err(error) => recorded.refused.push((id, error)),
         }

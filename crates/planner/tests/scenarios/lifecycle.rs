@@ -34,7 +34,7 @@ fn a_reused_slot_waits_for_its_stopping_task() {
     world.scale("web", 2);
     assert_eq!(world.step(), "prepare web.2 on n2\n");
     world.run_agents();
-    assert_eq!(world.step(), "delete web.2\nstart web.2 on n2\n");
+    assert_eq!(world.step(), "start web.2 on n2\n", "the report has deleted the old task");
 }
 
 #[test]
