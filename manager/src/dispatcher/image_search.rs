@@ -21,8 +21,9 @@ pub(super) async fn search_sessions(shared: &DispatcherState, query: &ImageQuery
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
         let (request_id, responses_rx) = shared.image_searches.add(sessions.len());
         let message = FromManager::FindImage { request_id, query: query.clone() };
-        let asked =
-            sessions.iter().filter(|(_, session)| session.services.has_images && session.calls_tx.try_send(message.clone()).is_ok());
+        let asked = sessions
+            .iter()
+            .filter(|(_, session)| session.services.has_images && session.calls_tx.try_send(Box::new(message.clone())).is_ok());
         outstanding.extend(asked.map(|(node, _)| *node));
         responses_rx
     };

@@ -185,7 +185,7 @@ impl Dispatcher {
         elsewhere.retain(|node| match sessions.get(node) {
             Some(entry) => {
                 // A full queue means a slow agent. The caller retries.
-                let _ = entry.log_subscriptions.try_send(subscription.clone());
+                let _ = entry.log_subscriptions.try_send(Box::new(subscription.clone()));
                 false
             }
             None => true,
@@ -204,7 +204,7 @@ impl Dispatcher {
             Some(false) => CallDelivery::Forbidden,
             Some(true) => {
                 // A full queue means a slow agent. The caller retries.
-                let _ = session.calls_tx.try_send(FromManager::OpenStream(call));
+                let _ = session.calls_tx.try_send(Box::new(FromManager::OpenStream(call)));
                 CallDelivery::Sent
             }
         }

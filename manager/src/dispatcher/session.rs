@@ -275,7 +275,7 @@ impl Session {
                 }
                 // An agent without log support could not decode the message.
                 Some(subscription) = log_subscriptions.recv(), if hello.has_logs => {
-                    if let Err(end) = self.send(&FromManager::ReadLogs(subscription)).await {
+                    if let Err(end) = self.send(&FromManager::ReadLogs(*subscription)).await {
                         return end;
                     }
                 }

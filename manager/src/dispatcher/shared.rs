@@ -47,7 +47,7 @@ pub(super) struct DispatcherState {
 /// Carries a request and its id.
 pub(super) type DiagnoseSender = mpsc::Sender<(u64, DiagnoseRequest)>;
 
-/// Controls a session on this manager.
+/// Controls a session on this manager. Large messages are boxed, because even an idle channel reserves space for 32 of them.
 pub(super) struct SessionHandle {
     pub(super) session_id: SessionId,
     /// Signals a change that affects the node.
@@ -56,8 +56,8 @@ pub(super) struct SessionHandle {
     pub(super) close: watch::Sender<Option<CloseReason>>,
     pub(super) diagnose_tx: DiagnoseSender,
     pub(super) progress: draining::NetworkProgress,
-    pub(super) log_subscriptions: mpsc::Sender<LogSubscription>,
-    pub(super) calls_tx: mpsc::Sender<FromManager>,
+    pub(super) log_subscriptions: mpsc::Sender<Box<LogSubscription>>,
+    pub(super) calls_tx: mpsc::Sender<Box<FromManager>>,
     pub(super) services: AgentServices,
 }
 
@@ -73,8 +73,8 @@ pub(super) struct SessionInbox {
     pub(super) wake: Arc<Notify>,
     pub(super) closing: watch::Receiver<Option<CloseReason>>,
     pub(super) diagnose_rx: mpsc::Receiver<(u64, DiagnoseRequest)>,
-    pub(super) log_subscriptions: mpsc::Receiver<LogSubscription>,
-    pub(super) calls_rx: mpsc::Receiver<FromManager>,
+    pub(super) log_subscriptions: mpsc::Receiver<Box<LogSubscription>>,
+    pub(super) calls_rx: mpsc::Receiver<Box<FromManager>>,
 }
 
 /// Whether an agent can reach a leader through this or another manager.

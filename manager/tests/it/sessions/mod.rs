@@ -1,6 +1,7 @@
 //! An agent's session, frame by frame, over a log without Raft.
 
 mod leaders;
+mod many_nodes;
 mod networks;
 mod world;
 

@@ -30,6 +30,9 @@ pub(crate) struct LoopbackLink {
     is_leaderless: AtomicBool,
     /// The number of drain requests to other managers.
     pub(crate) drain_requests: AtomicUsize,
+    /// Status reports wait while a test holds the lock for writing.
+    pub(crate) report_gate: tokio::sync::RwLock<()>,
+    pub(crate) report_count: AtomicUsize,
 }
 
 impl LoopbackLink {
@@ -41,6 +44,10 @@ impl LoopbackLink {
 impl LeaderLink for LoopbackLink {
     fn send(&self, message: LeaderMessage) -> LinkFuture<'_, Result<LeaderResponse, LinkError>> {
         Box::pin(async move {
+            if matches!(message, LeaderMessage::Statuses { .. }) {
+                self.report_count.fetch_add(1, Ordering::Relaxed);
+                drop(self.report_gate.read().await);
+            }
             let dispatcher = self.dispatcher.get().expect("set before any session");
             Ok(dispatcher.handle_leader_message(node(100), message).await)
         })
@@ -86,7 +93,7 @@ pub(crate) async fn put(store: &Store, by: Actor, objects: Vec<Object>) {
     store.propose(Batch { by, guards: vec![], changes }).await.expect("stored");
 }
 
-fn stored_node(id: NodeId) -> Object {
+pub(crate) fn stored_node(id: NodeId) -> Object {
     Object::Node(Arc::new(swarm_fixtures::node(id, "", NodeState::Unknown, at())))
 }
 
