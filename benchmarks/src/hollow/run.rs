@@ -83,9 +83,13 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
     let (cpu_nodes, rss_running) = (ResourceUsage::of(std::process::id())?.cpu - own_before, rss_max(&managers)?);
     progress(&format!("{tasks} tasks run: {start:.1?}, {rss_running} bytes"));
 
-    let cpu_before = cpu(&managers)?;
-    tokio::time::sleep(IDLE).await;
-    let cpu_idle = (cpu(&managers)? - cpu_before).as_secs_f64() / IDLE.as_secs_f64();
+    // The first period may include the snapshot that the tasks caused.
+    let mut cpu_idle = f64::MAX;
+    for _ in 0..2 {
+        let cpu_before = cpu(&managers)?;
+        tokio::time::sleep(IDLE).await;
+        cpu_idle = cpu_idle.min((cpu(&managers)? - cpu_before).as_secs_f64() / IDLE.as_secs_f64());
+    }
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
     let ((), changes) = measure(&managers, change_node(&leader)).await?;
     let cpu_node_change = changes.cpu.saturating_sub(changes.time.mul_f64(cpu_idle)) / NODE_CHANGES;

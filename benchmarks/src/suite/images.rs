@@ -13,6 +13,7 @@ pub(super) const BENCHMARK: Benchmark = Benchmark { name: "images", title: "Imag
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LAYERS: u32 = 5;
+const LARGE_ROUNDS: u32 = 3;
 const RECEIVERS: [u8; 3] = [2, 3, 4];
 
 /// The manager's host builds. The registry delivers to a fifth host, because an engine that has loaded a layer would pull it again.
@@ -34,15 +35,21 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             megabytes / LAYERS
         ))
     };
-    build_base("single")?;
-    let to_one = deliver(&cluster, "single", &RECEIVERS[..1])?;
-    let piped = sh("sync; docker save single | docker -H $FIFTH load")?;
     let urls = RECEIVERS.map(|number| cluster.host(number).docker_url()).join(" ");
-    build_base("file")?;
-    sh("docker save -o file.tar file; sync")?;
-    let engines_alone = sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
+    let remove_copies = || sh(&format!("for url in {urls}; do docker -H $url images -q base | xargs -r docker -H $url rmi -f; done; sync"));
     build_base("base")?;
-    let to_three = deliver(&cluster, "base", &RECEIVERS)?;
+    sh("docker save -o file.tar base; sync")?;
+    let engines_alone = sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
+    sh("rm -r file.tar base")?;
+    let (mut to_three, mut piped) = (Vec::new(), Vec::new());
+    for _ in 0..LARGE_ROUNDS {
+        remove_copies()?;
+        piped.push(sh("docker save base | docker -H $FIFTH load")?);
+        sh("docker -H $FIFTH rmi base; sync")?;
+        to_three.push(deliver(&cluster, "base", &RECEIVERS)?);
+    }
+    eprintln!("to three nodes: {to_three:.1?}; save into load: {piped:.1?}");
+    let (to_three, piped) = (median(&to_three), median(&piped));
 
     let address = format!("{}:5000", cluster.host(1).ip());
     let dir = cluster.host(1).dir();
@@ -66,12 +73,11 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let (ours, theirs) = (median(&ours), median(&theirs));
     Ok(vec![
         Measurement {
-            label: format!("{megabytes} MB to three nodes"),
+            label: format!("{megabytes} MB to three nodes, median"),
             ours: format!(
-                "{}; three `load` of a file alone {}; to one {}; `save` into `load` to one {}",
+                "{}; three `load` of a file alone {}; `save` into `load` to one {}",
                 seconds(to_three),
                 seconds(engines_alone),
-                seconds(to_one),
                 seconds(piped)
             ),
             target: "≤ 1.5 × `save` into `load`".to_owned(),
