@@ -67,6 +67,11 @@ impl Images {
         MembershipGuard(self.clone())
     }
 
+    /// Runs forever.
+    pub(crate) async fn record_tag_times(&self) {
+        self.tag_times.run(&self.engine).await;
+    }
+
     /// Finds the newest build that a client's name stands for, and returns the name under which its node has it. An image that this
     /// host has pulled takes precedence. Returns `None` if no node has the image, or sharing is off.
     pub(crate) async fn locate(&self, name: &ImageName, kind: SearchKind) -> Result<Option<(ImageName, ImageSource)>, ImageError> {

@@ -1,7 +1,7 @@
 //! Records when the operator gave each tag to its image, so that `docker tag` and a build from the cache outrank newer images of other
 //! nodes. The engine keeps only one time for all tags of an image, and forgets its events.
 
-use super::{ImageError, Images};
+use super::{ImageError, engine::ImageEngine};
 use crate::chain;
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
@@ -59,24 +59,22 @@ impl TagTimes {
         tokio::fs::write(&temporary, content).await?;
         tokio::fs::rename(temporary, &self.path).await
     }
-}
 
-impl Images {
     /// Runs forever.
-    pub(crate) async fn record_tag_times(&self) {
+    pub(super) async fn run(&self, engine: &ImageEngine) {
         loop {
-            if let Err(error) = self.follow_tag_events().await {
+            if let Err(error) = self.follow_events(engine).await {
                 tracing::debug!(error = %chain(&error), "could not follow the tags of the engine");
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
-    async fn follow_tag_events(&self) -> Result<(), ImageError> {
-        let mut lines = StreamReader::new(self.engine.tag_events().await?.into_data_stream().map_err(io::Error::other)).lines();
+    async fn follow_events(&self, engine: &ImageEngine) -> Result<(), ImageError> {
+        let mut lines = StreamReader::new(engine.tag_events().await?.into_data_stream().map_err(io::Error::other)).lines();
         while let Some(line) = lines.next_line().await? {
-            if let Some(content) = self.tag_times.record(&serde_json::from_str(&line)?)
-                && let Err(error) = self.tag_times.save(content).await
+            if let Some(content) = self.record(&serde_json::from_str(&line)?)
+                && let Err(error) = self.save(content).await
             {
                 tracing::warn!(%error, "could not store the times of the image tags");
             }
