@@ -36,9 +36,11 @@ pub(super) async fn send_digests(shared: Arc<DispatcherState>) {
             let digest = LeaderMessage::Digest { connected, closed: closed.clone() };
             has_leader && matches!(shared.link.send(digest).await, Ok(LeaderResponse::Done))
         };
+        // A lost digest is repeated within the grace period of the nodes, also with a short heartbeat period.
+        let time_limit = (shared.timing.grace(&shared.store.state()) / 2).clamp(DIGEST_PERIOD_MAX, LEADERLESS_MAX);
         // An unresponsive leader must not delay the digest for its successor.
         let sent = tokio::select! {
-            sent = tokio::time::timeout(LEADERLESS_MAX, sent) => sent.unwrap_or(false),
+            sent = tokio::time::timeout(time_limit, sent) => sent.unwrap_or(false),
             changed = leadership.changed() => if changed.is_err() { return } else { false },
         };
         if sent || *shared.leader_status.borrow() == LeaderStatus::NoLeader {
