@@ -100,11 +100,14 @@ pub(crate) fn agent_killed_while_scaling_up(cluster: &Cluster) -> Result<()> {
             ensure!(created >= enough, "{created} containers");
             Ok(())
         })?;
-        cluster.agent(3).kill()?;
-        let created = all_containers(cluster, 3, "grows")?;
-        let new = created.len() - before.len();
-        println!("killed the agent with {new} of {COUNT} containers created");
-        cluster.agent(3).start_again()?;
+        // The manager gives a node three seconds to reconnect. Beside a busy engine the restart can take longer.
+        let manager = cluster.agent(1).manager().context("no manager")?;
+        manager.signal(Signal::SIGSTOP)?;
+        let created = cluster.agent(3).kill().and_then(|()| all_containers(cluster, 3, "grows"));
+        let restarted = cluster.agent(3).start_again();
+        manager.signal(Signal::SIGCONT)?;
+        let created = restarted.and(created)?;
+        println!("killed the agent with {} of {COUNT} containers created", created.len() - before.len());
         cluster.wait_running("grows", 2 + COUNT, LONG_TIMEOUT)?;
         let all = all_containers(cluster, 3, "grows")?;
         let tasks: BTreeSet<_> = all.iter().map(|(task, _)| task).collect();
