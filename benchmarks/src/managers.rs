@@ -10,7 +10,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_agent::{identity::manager_requests, supervisor::MALLOC_TUNABLES};
+use swarm_agent::identity::manager_requests;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::{IssueRequest, IssueResponse, paths};
 use swarm_types::{Availability, NodeId};
@@ -199,7 +199,7 @@ impl Drop for Manager {
 }
 
 fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
-    // The manager gets its own session and the allocator settings, as when an agent starts it.
+    // The manager gets its own session, as when an agent starts it. A baseline build uses glibc's allocator, with the setting of its agent.
     let mut command = Command::new("setsid");
     command
         .arg(program)
@@ -211,7 +211,7 @@ fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
         .arg(dir.join("manager.sock"))
         .args(["--log-level", "warn"])
         .args(arguments)
-        .env(MALLOC_TUNABLES.0, MALLOC_TUNABLES.1)
+        .env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(dir.join("log"))?);

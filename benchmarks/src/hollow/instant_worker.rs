@@ -6,9 +6,6 @@ use swarm_protocol::{AgentView, Assignment, Generation, StatusReport};
 use swarm_types::{ContainerStatus, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;
 
-/// The length of the engine's ids. The managers store one for each task.
-const CONTAINER_ID_LEN: usize = 64;
-
 #[derive(Default)]
 pub(super) struct InstantWorker {
     tasks: Mutex<Tasks>,
@@ -38,7 +35,9 @@ impl TaskWorker for InstantWorker {
         for task in changed.iter().map(|id| &view.tasks[id]) {
             let state = task.desired_state.min(TaskState::Shutdown);
             if state > task.recorded_state {
-                let container = ContainerStatus { container_id: "0".repeat(CONTAINER_ID_LEN), pid: 1, ..ContainerStatus::default() };
+                // The managers store this id, and a real one does not compress.
+                let container_id = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
+                let container = ContainerStatus { container_id, pid: 1, ..ContainerStatus::default() };
                 let (timestamp, message) = (Timestamp::from_system(SystemTime::now()), state.to_string());
                 unreported
                     .insert(task.id, TaskStatus { timestamp, state, message, container_status: Some(container), ..TaskStatus::default() });
@@ -57,7 +56,12 @@ impl TaskWorker for InstantWorker {
     }
 
     async fn acknowledge(&self, reports: &[StatusReport]) {
-        self.tasks().unreported.retain(|id, status| !reports.iter().any(|report| report.task_id == *id && report.status == *status));
+        let unreported = &mut self.tasks().unreported;
+        for report in reports {
+            if unreported.get(&report.task_id) == Some(&report.status) {
+                unreported.remove(&report.task_id);
+            }
+        }
     }
 
     /// An acknowledged status is committed, and these managers never lose their state.

@@ -23,8 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const IDLE: Duration = Duration::from_secs(10);
 /// Linux counts CPU time in hundredths of a second, so a single change is too small to measure.
 const NODE_CHANGES: u32 = 1000;
-/// The tasks of the node `hollow-0`. Listing them costs the same in a cluster of any size.
-const TASKS_OF_FIRST_NODE: &str = "/tasks?filters=%7B%22node%22%3A%5B%22hollow-0%22%5D%7D";
+/// The removal watches this many nodes. Listing the tasks of one costs the same in a cluster of any size.
+const SAMPLED_NODES: usize = 20;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scenario {
@@ -100,7 +101,7 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
 
     let restart = restart_follower(&mut managers, &hollow).await?;
     progress(&format!("a follower has restarted: {restart:.1?}"));
-    let ((), removal) = measure(&managers, remove_service(&leader)).await?;
+    let ((), removal) = measure(&managers, remove_service(&leader, nodes)).await?;
     progress(&format!("all tasks are removed: {removal:.1?}"));
     Ok(RunReport { scenario, join, start, cpu_nodes, rss_running, rss_listed, cpu_idle, cpu_node_change, restart, removal })
 }
@@ -171,14 +172,15 @@ async fn restart_follower(managers: &mut Managers, hollow: &HollowNodes) -> Resu
 }
 
 /// Removes the service and waits until no task is left.
-async fn remove_service(socket: &Path) -> Result<()> {
+async fn remove_service(socket: &Path, nodes: usize) -> Result<()> {
     Api::connect(socket).await?.send(Method::DELETE, "/services/hollow", Vec::new()).await?;
     let started_at = Instant::now();
     // Listing all tasks loads the manager, so that starts only when few are left.
-    for path in [TASKS_OF_FIRST_NODE, "/tasks"] {
-        while let left @ 1.. = count_tasks(socket, path).await? {
+    let of_node = |number| (format!("/tasks?filters=%7B%22node%22%3A%5B%22hollow-{number}%22%5D%7D"), SAMPLE_INTERVAL);
+    for (path, interval) in (0..SAMPLED_NODES.min(nodes)).map(of_node).chain([("/tasks".to_owned(), POLL_INTERVAL)]) {
+        while let left @ 1.. = count_tasks(socket, &path).await? {
             ensure!(started_at.elapsed() < TIMEOUT, "{path} lists {left} tasks after {TIMEOUT:?}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(interval).await;
         }
     }
     Ok(())

@@ -18,7 +18,8 @@ pub(super) const BENCHMARK: Benchmark = Benchmark { name: "create", title: "Repl
 
 const HOSTS: u8 = 3;
 const COUNTS: [usize; 3] = [1, 10, 30];
-const ROUNDS: usize = 3;
+/// The engines need up to a fifth more time in one round than in the next.
+const ROUNDS: usize = 7;
 const ROUNDS_QUICK: usize = 1;
 /// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;

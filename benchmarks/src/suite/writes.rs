@@ -15,7 +15,7 @@ use crate::{
     usage::ResourceUsage,
 };
 use anyhow::{Context, Result};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use swarm_testkit::Cluster;
 
 pub(super) const BENCHMARK: Benchmark =
@@ -26,6 +26,9 @@ const ROUNDS: usize = 3;
 const ROUNDS_QUICK: usize = 2;
 /// The duration of one round for one system.
 const SPAN: Duration = Duration::from_secs(3);
+/// A system is idle when it uses a tenth of a core for this long. A manager starts a postponed snapshot within a second.
+const IDLE_WINDOW: Duration = Duration::from_millis(1100);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the target rate as multiples of Docker's rate and of etcd's rate.
 fn target_ratios(clients: usize, is_through_agent: bool) -> (f64, f64) {
@@ -54,8 +57,20 @@ impl System {
     async fn load(&self, clients: usize, tag: &str) -> Result<LoadReport> {
         let before = self.cpu()?;
         let mut load = load::run(&self.target, clients, SPAN, tag).await.with_context(|| format!("writing to {:?}", self.target))?;
-        load.cpu = self.cpu()?.saturating_sub(before);
+        load.cpu = self.cpu_when_idle().await?.saturating_sub(before);
         Ok(load)
+    }
+
+    /// Waits for snapshots and compactions, which would otherwise slow down the next system, and count for none.
+    async fn cpu_when_idle(&self) -> Result<Duration> {
+        let (started_at, mut cpu) = (Instant::now(), self.cpu()?);
+        loop {
+            tokio::time::sleep(IDLE_WINDOW).await;
+            let before = std::mem::replace(&mut cpu, self.cpu()?);
+            if cpu - before <= IDLE_WINDOW / 10 || started_at.elapsed() > IDLE_TIMEOUT {
+                return Ok(cpu);
+            }
+        }
     }
 
     fn cpu(&self) -> Result<Duration> {

@@ -132,6 +132,8 @@ impl AgentProcess {
         for label in &self.options.labels {
             command.args(["--label", label]);
         }
+        // As in the systemd unit.
+        command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
         command.args(&self.options.extra_args).envs(self.options.env.iter().map(|(name, value)| (name, value)));
         Ok(command)
     }
