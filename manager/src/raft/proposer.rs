@@ -14,10 +14,13 @@ use crate::{
     store::ProposeError,
 };
 use openraft::{error::ClientWriteError, raft::ClientWriteResult};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use swarm_state::Batch;
 use swarm_types::{RemoteManager, Version};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::{
+    sync::{Semaphore, mpsc, oneshot},
+    time::{Instant, timeout_at},
+};
 
 const BATCHES_PER_ENTRY_MAX: usize = 512;
 /// Bounds the size of an entry and the time to apply it. A single batch may exceed this limit.
@@ -31,6 +34,12 @@ const BATCHES_WAITING_MAX: usize = 4096;
 const CERTAIN_LOSS_VOTERS_MAX: usize = 4;
 /// One entry is being synced while the next one fills.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+/// An entry never waits for fewer changes, because the shortest timer would cost a few writers more than it saves.
+const EXPECTED_MIN: usize = 6;
+/// Larger entries save little more.
+const EXPECTED_MAX: usize = 200;
+/// About the time in which a busy host passes a write from a client to the proposer. An entry therefore waits 40 ms at most.
+const WAIT_PER_CHANGE: Duration = Duration::from_micros(200);
 
 struct QueuedBatch {
     batch: EncodedBatch,
@@ -62,38 +71,62 @@ impl Proposer {
     }
 }
 
-async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut queue: mpsc::Receiver<QueuedBatch>) {
+/// Collects the batches of one entry.
+///
+/// An entry costs as much CPU time as about twenty small batches in it. So under concurrent writes an entry waits briefly for more batches
+/// (group commit). A few writers do not wait, except for the first entry after a burst.
+struct BatchCollector {
+    queue: mpsc::Receiver<QueuedBatch>,
+    /// Did not fit into the previous entry.
+    left_over: Option<QueuedBatch>,
+    /// An entry waits until it has this many changes. The number grows while entries overlap, and falls below the actual
+    /// size when a wait times out.
+    expected: usize,
+}
+
+impl BatchCollector {
+    /// Returns at least one batch, or `None` when all proposers are dropped.
+    async fn collect(&mut self, is_entry_in_flight: impl FnOnce() -> bool) -> Option<Vec<QueuedBatch>> {
+        let mut next = match self.left_over.take() {
+            Some(first) => Some(first),
+            None => Some(self.queue.recv().await?),
+        };
+        let overlaps = is_entry_in_flight();
+        let deadline = Instant::now() + WAIT_PER_CHANGE * self.expected as u32;
+        let (mut batches, mut changes, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(queued) = next {
+            (changes, bytes) = (changes + queued.batch.change_count(), bytes + queued.batch.byte_count());
+            let is_full = batches.len() == BATCHES_PER_ENTRY_MAX || changes > CHANGES_PER_ENTRY_MAX || bytes > BYTES_PER_ENTRY_MAX;
+            if is_full && !batches.is_empty() {
+                self.left_over = Some(queued);
+                return Some(batches);
+            }
+            batches.push(queued);
+            next = self.queue.try_recv().ok();
+            if next.is_none() && self.expected >= EXPECTED_MIN && changes < self.expected {
+                next = timeout_at(deadline, self.queue.recv()).await.ok().flatten();
+                if next.is_none() {
+                    self.expected = batches.len() * 7 / 8;
+                    return Some(batches);
+                }
+            }
+        }
+        if overlaps {
+            self.expected = (batches.len() + 1 + batches.len() / 8).min(EXPECTED_MAX);
+        }
+        Some(batches)
+    }
+}
+
+async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, queue: mpsc::Receiver<QueuedBatch>) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-    let mut left_over: Option<QueuedBatch> = None;
+    let mut collector = BatchCollector { queue, left_over: None, expected: 0 };
     loop {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
-        let first = match left_over.take() {
-            Some(waiting) => waiting,
-            None => match queue.recv().await {
-                Some(waiting) => waiting,
-                None => return,
-            },
-        };
+        let Some(mut batches) = collector.collect(|| in_flight.available_permits() == 0).await else { return };
         // The batch of a caller that gave up must not be stored.
-        if first.result_tx.is_closed() {
-            continue;
-        }
-        let mut changes = first.batch.change_count();
-        let mut bytes = first.batch.byte_count();
-        let mut batches = vec![first];
-        while batches.len() < BATCHES_PER_ENTRY_MAX {
-            let Ok(next) = queue.try_recv() else { break };
-            if next.result_tx.is_closed() {
-                continue;
-            }
-            changes += next.batch.change_count();
-            bytes += next.batch.byte_count();
-            if changes > CHANGES_PER_ENTRY_MAX || bytes > BYTES_PER_ENTRY_MAX {
-                left_over = Some(next);
-                break;
-            }
-            batches.push(next);
-        }
+        batches.retain(|queued| !queued.result_tx.is_closed());
+        let bytes: usize = batches.iter().map(|queued| queued.batch.byte_count()).sum();
         // The space is checked in advance, because a failed write stops the log.
         if disk_space.check(WriteClass::Addition, bytes as u64).is_err() {
             batches = reject_without_space(&disk_space, batches, bytes as u64);
@@ -118,8 +151,9 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut que
                         matches!(result, Ok(Err(ClientWriteError::ForwardToLeader(_)))) && pipeline.truncation_count() != truncations;
                     let result =
                         if is_overwritten && voters(&raft) > CERTAIN_LOSS_VOTERS_MAX { Err(ProposeError::Unconfirmed) } else { result };
-                    send_results(senders, result);
+                    // The next write of a sequential caller must not find this entry in flight.
                     drop(permit);
+                    send_results(senders, result);
                 });
             }
             Err(fatal) => send_results(senders, Err(ProposeError::Closed(fatal.to_string()))),
@@ -170,5 +204,66 @@ fn propose_error(error: ClientWriteError<u64, super::Member>) -> ProposeError {
             ProposeError::NotLeader(to.leader_node.map(|m| RemoteManager { node_id: m.node_id, addr: m.addr }))
         }
         ClientWriteError::ChangeMembershipError(error) => ProposeError::Closed(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_state::{Change, Key};
+    use swarm_types::Actor;
+
+    fn queued(changes: usize) -> QueuedBatch {
+        let changes = vec![Change::Delete { replaces: Version::default(), key: Key::Cluster }; changes];
+        let batch = EncodedBatch::new(Batch { by: Actor::Operator, guards: vec![], changes }).expect("is small");
+        QueuedBatch { batch, result_tx: oneshot::channel().0 }
+    }
+
+    /// Queues the batches. Returns how many the entry takes, and how long it waits.
+    async fn collect(
+        collector: &mut BatchCollector,
+        queue: &mpsc::Sender<QueuedBatch>,
+        sizes: &[usize],
+        overlaps: bool,
+    ) -> (usize, Duration) {
+        sizes.iter().for_each(|changes| assert!(queue.try_send(queued(*changes)).is_ok()));
+        let started_at = Instant::now();
+        (collector.collect(|| overlaps).await.expect("the queue is open").len(), started_at.elapsed())
+    }
+
+    fn collector() -> (BatchCollector, mpsc::Sender<QueuedBatch>) {
+        let (queue_tx, queue) = mpsc::channel(BATCHES_WAITING_MAX);
+        (BatchCollector { queue, left_over: None, expected: 0 }, queue_tx)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_writers_never_wait() {
+        let (mut collector, queue) = collector();
+        for (writers, overlaps) in [(1, false), (100, false), (1, true), (4, true)].into_iter().flat_map(|case| [case; 50]) {
+            assert_eq!(collect(&mut collector, &queue, &vec![1; writers], overlaps).await, (writers, Duration::ZERO));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_many_writers_an_entry_waits_for_more_but_only_once() {
+        let (mut collector, queue) = collector();
+        collect(&mut collector, &queue, &[1; EXPECTED_MAX], true).await;
+        assert_eq!(collect(&mut collector, &queue, &[1000], false).await, (1, Duration::ZERO), "a plan is large enough");
+        let late_write = async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert!(queue.try_send(queued(1)).is_ok());
+        };
+        let ((count, waited), ()) = tokio::join!(collect(&mut collector, &queue, &[1], false), late_write);
+        assert!(count == 2 && waited <= Duration::from_millis(41), "{count} after {waited:?}");
+        assert_eq!(collect(&mut collector, &queue, &[1], false).await, (1, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_does_not_fit_starts_the_next_entry() {
+        let (mut collector, queue) = collector();
+        assert_eq!(collect(&mut collector, &queue, &[1, CHANGES_PER_ENTRY_MAX + 1, 1], false).await.0, 1);
+        for _ in 0..2 {
+            assert_eq!(collect(&mut collector, &queue, &[], false).await.0, 1);
+        }
     }
 }
