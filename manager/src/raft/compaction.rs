@@ -24,6 +24,10 @@ const FREED_BYTES_MIN: u64 = 1 << 20;
 const FREED_DIVISOR: u64 = 8;
 /// A snapshot writes at most this many tasks for each change since the last one.
 const TASKS_PER_CHANGE: u64 = 2;
+/// More changes between two checks are a burst. A snapshot would soon be outdated, and would keep the replaced objects in memory.
+const BURST_CHANGES_MIN: u64 = 1000;
+/// A burst postpones a snapshot until the changes reach this multiple of their usual limit.
+const BURST_FACTOR: u64 = 6;
 /// The usual size of a task in a snapshot, which is not compressed.
 const TASK_BYTES: u64 = 512;
 
@@ -31,7 +35,7 @@ const TASK_BYTES: u64 = 512;
 pub(super) async fn run(node: RaftNode, tuning: Tuning, changes_since_snapshot: Arc<AtomicU64>) {
     let metrics = node.raft.metrics();
     let mut ticker = tokio::time::interval(CHECK_INTERVAL);
-    let mut compaction = Compaction { node, tuning, changes_since_snapshot, triggered_at: 0, measured_at: None };
+    let mut compaction = Compaction { node, tuning, changes_since_snapshot, checked_changes: 0, triggered_at: 0, measured_at: None };
     loop {
         ticker.tick().await;
         if metrics.has_changed().is_err() {
@@ -52,6 +56,8 @@ struct Compaction {
     node: RaftNode,
     tuning: Tuning,
     changes_since_snapshot: Arc<AtomicU64>,
+    /// The value of `changes_since_snapshot` at the previous check.
+    checked_changes: u64,
     /// The end of the log when a snapshot was last triggered.
     triggered_at: u64,
     /// When the state was last measured.
@@ -73,7 +79,7 @@ impl Compaction {
         }
         // The metrics omit a snapshot in progress, so only entries after the last trigger count.
         let since = self.node.log_usage.bytes(snapshot.max(self.triggered_at)..end);
-        let changes_max = self.tuning.snapshot_interval_changes.max(tasks / TASKS_PER_CHANGE);
+        let changes_max = changes_max(&self.tuning, tasks, changes.saturating_sub(std::mem::replace(&mut self.checked_changes, changes)));
         let is_due = (since >= self.tuning.snapshot_interval_bytes && since >= newest) || changes >= changes_max;
         if is_due || (is_low_on_space && self.would_free_space(newest).await) {
             tracing::debug!(since, newest, is_low_on_space, "a snapshot is due");
@@ -107,5 +113,26 @@ impl Compaction {
         let Ok(Ok(bytes)) = blocking::run(move || state.snapshot_bytes()).await else { return false };
         let replaced = newest + self.node.log_usage.bytes(0..u64::MAX);
         replaced >= bytes + FREED_BYTES_MIN + bytes / FREED_DIVISOR && self.node.disk_space.check(WriteClass::Recovery, bytes).is_ok()
+    }
+}
+
+/// Returns the number of changes at which a snapshot is due. `recent_changes` are those since the previous check.
+fn changes_max(tuning: &Tuning, tasks: u64, recent_changes: u64) -> u64 {
+    let usual = tuning.snapshot_interval_changes.max(tasks / TASKS_PER_CHANGE);
+    if recent_changes < BURST_CHANGES_MIN { usual } else { usual.saturating_mul(BURST_FACTOR) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_of_a_large_service_causes_one_snapshot_at_its_end() {
+        for tasks in [150_000, 500_000] {
+            // Each task is stored and then reported.
+            let changes = 2 * tasks;
+            assert!(changes < changes_max(&Tuning::default(), tasks, 20_000));
+            assert!(changes >= changes_max(&Tuning::default(), tasks, 10));
+        }
     }
 }
