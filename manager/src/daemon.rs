@@ -311,13 +311,14 @@ async fn open_state(
         Err(error) => return Ok(Err(error.into())),
     };
     let opened = async {
-        let mut log = RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
-        if member.forcing {
-            let own = Member { node_id, addr: config.advertise_addr.clone() };
-            let snapshot = force_new::newest_snapshot(&log, &config.state_dir, &keys).await?;
-            let appended = force_new::append_membership(&mut log, snapshot, member.raft_id, own).await;
-            appended.map_err(|error| OpenError::Raft(error.to_string()))?;
+        if !member.forcing {
+            return RaftNode::open(&config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning).await;
         }
+        let mut log = RaftLog::<TypeConfig>::open(&config.state_dir, &keys).await.map_err(OpenError::Log)?;
+        let own = Member { node_id, addr: config.advertise_addr.clone() };
+        let snapshot = force_new::newest_snapshot(&log, &config.state_dir, &keys).await?;
+        let appended = force_new::append_membership(&mut log, snapshot, member.raft_id, own).await;
+        appended.map_err(|error| OpenError::Raft(error.to_string()))?;
         RaftNode::open_on(log, &config.state_dir, &keys, member.raft_id, Arc::clone(peers), &tuning).await
     };
     let raft = opened.await;

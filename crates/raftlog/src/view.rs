@@ -9,7 +9,7 @@ use crate::LogUsage;
 use crate::backend::ByteBudget;
 
 /// Encoded bytes kept in memory. Unwritten entries may exceed this limit.
-const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
+const TAIL_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Number of entries kept in memory, for logs of tiny entries.
 const TAIL_ENTRIES_MAX: usize = 4096;
 

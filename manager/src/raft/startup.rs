@@ -18,14 +18,20 @@ use openraft::{
     storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
 };
 use std::{num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
-use swarm_raftlog::{Keys, LogStatus, RaftLog, SnapshotStore};
+use swarm_raftlog::{Keys, LogError, LogStatus, RaftLog, SnapshotStore};
 use tokio::sync::{Notify, watch};
 
 impl RaftNode {
     /// Opens the state in `dir` and starts Raft. The member participates once it is initialized or added to a group.
-    pub async fn open(dir: &Path, keys: &Keys, raft_id: u64, peers: Arc<Peers>, tuning: &Tuning) -> Result<Self, OpenError> {
-        let log = RaftLog::<TypeConfig>::open(dir, keys).await?;
-        Self::open_on(log, dir, keys, raft_id, peers, tuning).await
+    pub fn open<'a>(
+        dir: &'a Path,
+        keys: &'a Keys,
+        raft_id: u64,
+        peers: Arc<Peers>,
+        tuning: &'a Tuning,
+    ) -> BoxFuture<'a, Result<Self, OpenError>> {
+        // Without the box each crate that calls this compiles openraft again.
+        Box::pin(Self::start(Box::pin(RaftLog::open(dir, keys)), dir, keys, raft_id, peers, tuning))
     }
 
     /// Like [`open`](Self::open), with a log that the caller opened. Snapshots are in `dir`.
@@ -37,12 +43,11 @@ impl RaftNode {
         peers: Arc<Peers>,
         tuning: &'a Tuning,
     ) -> BoxFuture<'a, Result<Self, OpenError>> {
-        // Without the box each crate that calls this compiles openraft again.
-        Box::pin(Self::start(log, dir, keys, raft_id, peers, tuning))
+        Box::pin(Self::start(Box::pin(std::future::ready(Ok(log))), dir, keys, raft_id, peers, tuning))
     }
 
     async fn start(
-        mut log: RaftLog<TypeConfig>,
+        opening_log: BoxFuture<'_, Result<RaftLog<TypeConfig>, LogError>>,
         dir: &Path,
         keys: &Keys,
         raft_id: u64,
@@ -51,11 +56,24 @@ impl RaftNode {
     ) -> Result<Self, OpenError> {
         let keep = usize::try_from(tuning.old_snapshots).unwrap_or(usize::MAX).saturating_add(1);
         let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
-        let snapshots = Arc::new(SnapshotStore::open(dir, keys, keep)?);
         let disk_space = DiskSpace::new(dir);
+        let opening_snapshots = async {
+            let snapshots = Arc::new(SnapshotStore::open_without_cleanup(dir, keys, keep)?);
+            let (store, disk_space) = (Arc::clone(&snapshots), disk_space.clone());
+            let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
+            Ok::<_, OpenError>((snapshots, intact.map_err(|e| OpenError::Raft(e.to_string()))?))
+        };
+        // With a large state, each takes a good part of the time to start.
+        let (log, opened) = futures_util::future::join(opening_log, opening_snapshots).await;
+        let mut log = log?;
         let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
-        let machine = match load_machine(Arc::clone(&snapshots), &disk_space, &mut log).await {
-            Ok(machine) => machine,
+        let loading = async {
+            let (snapshots, intact) = opened?;
+            snapshots.remove_unfinished()?;
+            Ok((load_machine(intact, Arc::clone(&snapshots), &disk_space, &mut log).await?, snapshots))
+        };
+        let (machine, snapshots) = match loading.await {
+            Ok(loaded) => loaded,
             Err(error) => {
                 // The caller may reopen the directory at once, so the log must be closed first.
                 let mut status = log.status();
@@ -125,15 +143,21 @@ impl RaftNode {
     }
 }
 
-/// Loads the newest snapshot, and checks that the log continues it.
+/// Loads the newest usable snapshot unless `intact` holds it, and checks that the log continues it.
 async fn load_machine(
+    intact: Option<StateMachine>,
     snapshots: Arc<SnapshotStore<TypeConfig>>,
     disk_space: &DiskSpace,
     log: &mut RaftLog<TypeConfig>,
 ) -> Result<StateMachine, OpenError> {
     let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
     let (range, disk_space) = (log.index_range(), disk_space.clone());
-    let machine = blocking::run(move || StateMachine::load(snapshots, disk_space, &range)).await;
+    let machine = blocking::run(move || match intact {
+        // The previous holder of the log may have written a newer snapshot meanwhile.
+        Some(machine) if snapshots.is_newest(&machine.meta())? => Ok(machine),
+        _ => StateMachine::load(snapshots, disk_space, &range),
+    })
+    .await;
     let mut machine = machine.map_err(|e| failed(&e))??;
     // A crash during `install_snapshot` can leave a log that conflicts with the snapshot. The snapshot holds the committed entries.
     if let (Some(last), _) = machine.applied_state().await.map_err(|e| failed(&e))? {

@@ -57,10 +57,20 @@ impl StateMachine {
             None => (State::default(), Meta::default()),
             Some(stored) => (State::read_from(&mut stored.reader())?, stored.meta().clone()),
         };
+        Ok(Self::new(state, meta, snapshots, disk_space))
+    }
+
+    /// Starts from the newest snapshot file if that is intact, which needs no log. Blocks on the disk.
+    pub(super) fn load_intact(snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Option<Self> {
+        let (state, meta) = snapshots.decode_newest(|reader| State::read_from(reader).ok())?;
+        Some(Self::new(state, meta, snapshots, disk_space))
+    }
+
+    fn new(state: State, meta: Meta, snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Self {
         let publisher = Arc::new(Publisher::new(state.clone()));
         let (last_applied, membership) = (meta.last_log_id, meta.last_membership.clone());
         let loaded = Some(Snapshot { meta, snapshot: Box::new(StateSnapshot(state.clone())) });
-        Ok(Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded, changes_since_snapshot: Arc::default() })
+        Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded, changes_since_snapshot: Arc::default() }
     }
 
     #[must_use]
@@ -68,7 +78,7 @@ impl StateMachine {
         Arc::clone(&self.publisher)
     }
 
-    fn meta(&self) -> Meta {
+    pub(super) fn meta(&self) -> Meta {
         let id = self.last_applied.map_or_else(|| "0-0".to_owned(), |l| format!("{}-{}", l.leader_id.term, l.index));
         SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone(), snapshot_id: id }
     }

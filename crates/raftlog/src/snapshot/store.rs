@@ -65,12 +65,15 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     /// Opens or creates the store in the state directory `dir`, and removes unfinished files. The store retains `keep` snapshots. Blocks on
     /// the disk.
     pub fn open(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
-        wipe::remove_discarded(dir, SNAPSHOT_DIR)?;
+        let store = Self::open_without_cleanup(dir, keys, keep)?;
+        store.remove_unfinished()?;
+        Ok(store)
+    }
+
+    /// Like [`open`](Self::open), but removes no file. Use it while another process may still hold the log and write a snapshot.
+    pub fn open_without_cleanup(dir: &Path, keys: &Keys, keep: NonZeroUsize) -> Result<Self, SnapshotError> {
         let dir = dir.join(SNAPSHOT_DIR);
         files::ensure_dir(&dir)?;
-        for path in list(&dir, TEMPORARY_SUFFIX)? {
-            std::fs::remove_file(&path).map_err(files::failed("remove", &path))?;
-        }
         let numbers = list(&dir, SUFFIX)?;
         let last_number = numbers.iter().filter_map(|path| number_of(path)).max();
         Ok(SnapshotStore {
@@ -82,6 +85,16 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
             }),
             config: PhantomData,
         })
+    }
+
+    /// Removes the files that an earlier process left unfinished. Call it before the first snapshot starts. Blocks on the disk.
+    pub fn remove_unfinished(&self) -> Result<(), SnapshotError> {
+        let state_dir = self.shared.dir.parent().expect("the directory is in the state directory");
+        wipe::remove_discarded(state_dir, SNAPSHOT_DIR)?;
+        for path in list(&self.shared.dir, TEMPORARY_SUFFIX)? {
+            std::fs::remove_file(&path).map_err(files::failed("remove", &path))?;
+        }
+        Ok(())
     }
 
     /// Starts a snapshot that the caller's thread writes. Several may be written at once.
@@ -136,6 +149,19 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         }
         files::sync_dir(&self.shared.dir)?;
         Ok(whole)
+    }
+
+    /// Passes the newest file to `decode` and verifies it in the same read. Blocks on the disk.
+    ///
+    /// Returns `None` if there is no file, or after any error. [`newest`](Self::newest) then reports the error or skips the file.
+    pub fn decode_newest<T>(&self, decode: impl FnOnce(&mut SnapshotReader) -> Option<T>) -> Option<(T, SnapshotMeta<u64, C::Node>)> {
+        let path = self.newest_first().ok()?.into_iter().next()?;
+        let stored = self.open_file(&path).ok()?;
+        let mut reader = stored.reader();
+        let decoded = decode(&mut reader)?;
+        while reader.next_chunk().ok()?.is_some() {}
+        self.state().verified.insert(path);
+        Some((decoded, stored.meta))
     }
 
     /// Whether the newest snapshot is verified and has this metadata. Blocks on the disk.
