@@ -1,7 +1,7 @@
 //! Sends the leader's address to nodes that may know no current manager, as [`ManagerHint`] datagrams.
 //!
 //! An agent learns the managers' addresses through its session. That fails after a restore on another host, and when the only manager moves.
-//! So the leader sends hints to all nodes after it has started or moved, and afterwards to the nodes that are not ready.
+//! So the leader sends hints to all nodes that existed when it started or moved, and afterwards to the nodes that are not ready.
 
 use crate::store::Store;
 use std::{
@@ -24,13 +24,19 @@ const ROUNDS_PER_REMINDER: u64 = 5;
 
 pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddresses>) {
     let (mut addr, mut round) = (String::new(), 0);
+    let mut initial_nodes = BTreeSet::new();
     loop {
         if addr != addresses_rx.borrow().advertise {
             (addr, round) = (addresses_rx.borrow().advertise.clone(), 0);
         }
         if store.leadership().borrow().is_own() {
+            match round {
+                0 => initial_nodes = store.state().nodes().map(|node| node.id()).collect(),
+                ROUNDS_TO_ALL_NODES => initial_nodes.clear(),
+                _ => {}
+            }
             let is_active_round = round < ROUNDS_WITHOUT_PAUSE || round % ROUNDS_PER_REMINDER == 0;
-            let is_due = |node: &Node| is_active_round && (round < ROUNDS_TO_ALL_NODES || node.api.status.state != NodeState::Ready);
+            let is_due = |node: &Node| is_active_round && (initial_nodes.contains(&node.id()) || node.api.status.state != NodeState::Ready);
             for node in store.state().nodes().filter(|node| is_due(node)) {
                 if let Err(error) = send_hint(node, &addr) {
                     tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");

@@ -384,7 +384,9 @@ async fn role_changed(events: &mut broadcast::Receiver<Arc<Committed>>) {
         Some(Object::Node(node)) => Some((node.api.spec.role, node.role)),
         _ => None,
     };
-    let changes_role = |event: &Event| matches!(event.key, Key::Node(_)) && roles(&event.old) != roles(&event.new);
+    // A new worker needs no step, and each plan reads all nodes.
+    let adds_worker = |event: &Event| event.old.is_none() && roles(&event.new) == Some((Role::Worker, Role::Worker));
+    let changes_role = |event: &Event| matches!(event.key, Key::Node(_)) && roles(&event.old) != roles(&event.new) && !adds_worker(event);
     loop {
         match events.recv().await {
             Ok(committed) if !committed.replaced && !committed.events.iter().any(changes_role) => {}
