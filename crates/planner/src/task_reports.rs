@@ -46,7 +46,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     if stored.node_id != Some(node) {
         return Err(ReportError::ForeignTask);
     }
-    let status = bounded_status(status, state, stored);
+    let status = bounded_status(status.clone(), state, stored);
     let (from, to) = (stored.status.state, status.state);
     if from == to && stored.status == status {
         return Ok(None);
@@ -67,8 +67,7 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
 
 /// Limits the size of a reported status: truncates its texts, and keeps no more ports than the task publishes.
 #[must_use]
-pub fn bounded_status(status: &TaskStatus, state: &State, task: &Task) -> TaskStatus {
-    let mut status = status.clone();
+pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
     let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());
     let ports = &mut status.port_status.ports;

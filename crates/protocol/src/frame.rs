@@ -93,6 +93,10 @@ impl FrameDecoder {
         }
         self.buffer.advance(4);
         let mut frame = self.buffer.split_to(length);
+        // An idle stream must not keep the memory of its largest message.
+        if self.buffer.is_empty() {
+            self.buffer = BytesMut::new();
+        }
         if frame[0] != FORMAT {
             return Err(FrameError::Format(frame[0]));
         }

@@ -184,8 +184,11 @@ impl Dispatcher {
         let mut elsewhere = nodes.to_vec();
         elsewhere.retain(|node| match sessions.get(node) {
             Some(entry) => {
-                // A full queue means a slow agent. The caller retries.
-                let _ = entry.log_subscriptions.try_send(Box::new(subscription.clone()));
+                // An agent without log support could not decode the message.
+                if entry.services.has_logs {
+                    // A full queue means a slow agent. The caller retries.
+                    let _ = entry.calls_tx.try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
+                }
                 false
             }
             None => true,

@@ -1,23 +1,24 @@
 //! Forwards a session's statuses, descriptions and problems to the leader, and retries until the leader accepts them.
 
 use super::shared::DispatcherState;
-use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};
 use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
+use tokio_util::task::AbortOnDropHandle;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Limits the messages of all sessions that wait for the leader. More would time out in its queue, and use up the HTTP/2 streams that the
-/// digests need.
-pub(super) const MESSAGES_IN_FLIGHT_MAX: usize = 256;
+/// digests need. The leader holds several copies of each.
+pub(super) const MESSAGES_IN_FLIGHT_MAX: usize = 96;
 
 /// Has one message in flight, and queues only the newest status per task and the newest description. Its size therefore does not depend on
 /// how often the agent reports.
 pub(super) struct Outbox {
     shared: Arc<DispatcherState>,
     node_id: NodeId,
-    /// Yields the sequence number of a status batch, or `None` for other messages.
-    in_flight: Option<BoxFuture<'static, Option<u64>>>,
+    /// Yields the sequence number of a status batch, or `None` for other messages. The delivery is spawned, so that a
+    /// session that waits for a slow agent holds no permit.
+    in_flight: Option<AbortOnDropHandle<Option<u64>>>,
     seq: Option<u64>,
     statuses: BTreeMap<TaskId, TaskStatus>,
     description: Option<Box<NodeDescription>>,
@@ -36,7 +37,7 @@ impl Outbox {
         let state = self.shared.store.state();
         for StatusReport { task_id, status } in reports {
             if let Some(task) = state.task(task_id).filter(|task| task.node_id == Some(self.node_id)) {
-                self.statuses.insert(task_id, swarm_planner::bounded_status(&status, &state, task));
+                self.statuses.insert(task_id, swarm_planner::bounded_status(status, &state, task));
             }
         }
     }
@@ -56,7 +57,12 @@ impl Outbox {
                 self.in_flight = self.next_message();
             }
             let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
-            let acked = in_flight.await;
+            let acked = match in_flight.await {
+                Ok(acked) => acked,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down.
+                Err(_) => None,
+            };
             self.in_flight = None;
             if let Some(seq) = acked {
                 return seq;
@@ -64,20 +70,24 @@ impl Outbox {
         }
     }
 
-    fn next_message(&mut self) -> Option<BoxFuture<'static, Option<u64>>> {
+    fn next_message(&mut self) -> Option<AbortOnDropHandle<Option<u64>>> {
         let node_id = self.node_id;
         if let Some(description) = self.description.take() {
             let message = LeaderMessage::Description { node_id, description };
-            return Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, message, None)));
+            return Some(self.spawn_delivery(message, None));
         }
         if let Some(problems) = self.problems.take() {
             let message = LeaderMessage::Problems { node_id, problems };
-            return Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, message, None)));
+            return Some(self.spawn_delivery(message, None));
         }
         let seq = self.seq.take()?;
         let reports = std::mem::take(&mut self.statuses);
         let reports = reports.into_iter().map(|(task_id, status)| StatusReport { task_id, status }).collect();
-        Some(Box::pin(deliver(Arc::clone(&self.shared), node_id, LeaderMessage::Statuses { node_id, reports }, Some(seq))))
+        Some(self.spawn_delivery(LeaderMessage::Statuses { node_id, reports }, Some(seq)))
+    }
+
+    fn spawn_delivery(&self, message: LeaderMessage, seq: Option<u64>) -> AbortOnDropHandle<Option<u64>> {
+        AbortOnDropHandle::new(tokio::spawn(deliver(Arc::clone(&self.shared), self.node_id, message, seq)))
     }
 }
 

@@ -20,8 +20,8 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    Assignment, CloseReason, ClosedSession, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage,
-    LeaderResponse, PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
+    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
+    PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
 };
 use swarm_state::State;
 use swarm_types::{
@@ -108,7 +108,7 @@ impl Session {
             Err(_) => return SessionEnd::Close(CloseReason::Refused("timed out waiting for the hello".into())),
         };
         let node_id = hello.node_id;
-        if let Err(end) = self.check_hello(&mut hello, peer).await {
+        if let Err(end) = Box::pin(self.check_hello(&mut hello, peer)).await {
             return end;
         }
         let session_id = SessionId::from_random(rand::random());
@@ -118,7 +118,7 @@ impl Session {
         let inbox = self.shared.add_session(
             node_id,
             session_id,
-            super::shared::AgentServices { remote_access: hello.remote_access, has_images: hello.has_images },
+            super::shared::AgentServices { remote_access: hello.remote_access, has_images: hello.has_images, has_logs: hello.has_logs },
         );
         drop(opening);
         // A stop before the session was added has not closed it.
@@ -208,7 +208,7 @@ impl Session {
         mut frames: Frames,
         inbox: SessionInbox,
     ) -> SessionEnd {
-        let SessionInbox { wake, mut closing, mut diagnose_rx, mut log_subscriptions, mut calls_rx } = inbox;
+        let SessionInbox { wake, mut closing, mut calls_rx } = inbox;
         let mut sent = SentAssignments::new(hello.generation);
         let mut draining = DrainFutures::new();
         let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
@@ -250,11 +250,6 @@ impl Session {
                         }
                     }
                 },
-                Some((request_id, DiagnoseRequest { network, run_checks })) = diagnose_rx.recv() => {
-                    if let Err(end) = self.send(&FromManager::Diagnose { request_id, network, run_checks }).await {
-                        return end;
-                    }
-                }
                 () = wake.notified() => {
                     if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
                         return end;
@@ -270,12 +265,6 @@ impl Session {
                 Some(tasks) = draining.next(), if !draining.is_empty() => {
                     sent.release(&tasks);
                     if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
-                        return end;
-                    }
-                }
-                // An agent without log support could not decode the message.
-                Some(subscription) = log_subscriptions.recv(), if hello.has_logs => {
-                    if let Err(end) = self.send(&FromManager::ReadLogs(*subscription)).await {
                         return end;
                     }
                 }
@@ -309,7 +298,18 @@ impl Session {
         }
     }
 
-    async fn send_updates(
+    /// The future is boxed, because it would otherwise enlarge an idle session's loop.
+    fn send_updates<'a>(
+        &'a mut self,
+        sent: &'a mut SentAssignments,
+        draining: &'a mut DrainFutures,
+        node_id: NodeId,
+        session_id: SessionId,
+    ) -> BoxFuture<'a, Result<(), SessionEnd>> {
+        Box::pin(self.send_differences(sent, draining, node_id, session_id))
+    }
+
+    async fn send_differences(
         &mut self,
         sent: &mut SentAssignments,
         draining: &mut DrainFutures,

@@ -1,21 +1,19 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
-use super::{LeaderLink, Timing, diagnostics, draining, journal, leader, responses::PendingRequests};
+use super::{LeaderLink, Timing, draining, journal, leader, responses::PendingRequests};
 use crate::{loops::Loops, quota::Quota, store::Store};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, DiagnoseRequest, FromManager, LogSubscription, images::ImageCopy};
+use swarm_protocol::{CloseReason, ClosedSession, FromManager, images::ImageCopy};
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
     time::Instant,
 };
 
-/// Limits the queued log requests per agent. Further requests are dropped, and the caller retries.
-const LOG_SUBSCRIPTIONS_QUEUED_MAX: usize = 64;
-/// Limits the queued stream calls and image searches per agent, in the same way.
+/// Limits the queued calls per agent. Further calls are dropped, and the caller retries or times out.
 const CALLS_QUEUED_MAX: usize = 256;
 
 pub(super) struct DispatcherState {
@@ -44,19 +42,15 @@ pub(super) struct DispatcherState {
     pub(super) stopping: watch::Sender<bool>,
 }
 
-/// Carries a request and its id.
-pub(super) type DiagnoseSender = mpsc::Sender<(u64, DiagnoseRequest)>;
-
-/// Controls a session on this manager. Large messages are boxed, because even an idle channel reserves space for 32 of them.
+/// Controls a session on this manager. The calls are boxed, because even an idle channel reserves space for 32 of them.
 pub(super) struct SessionHandle {
     pub(super) session_id: SessionId,
     /// Signals a change that affects the node.
     pub(super) wake: Arc<Notify>,
     /// Closes the session when set.
     pub(super) close: watch::Sender<Option<CloseReason>>,
-    pub(super) diagnose_tx: DiagnoseSender,
     pub(super) progress: draining::NetworkProgress,
-    pub(super) log_subscriptions: mpsc::Sender<Box<LogSubscription>>,
+    /// Carries the requests for logs, streams, images and diagnoses.
     pub(super) calls_tx: mpsc::Sender<Box<FromManager>>,
     pub(super) services: AgentServices,
 }
@@ -66,14 +60,13 @@ pub(super) struct SessionHandle {
 pub(super) struct AgentServices {
     pub(super) remote_access: Option<bool>,
     pub(super) has_images: bool,
+    pub(super) has_logs: bool,
 }
 
 /// The receiving ends of a [`SessionHandle`].
 pub(super) struct SessionInbox {
     pub(super) wake: Arc<Notify>,
     pub(super) closing: watch::Receiver<Option<CloseReason>>,
-    pub(super) diagnose_rx: mpsc::Receiver<(u64, DiagnoseRequest)>,
-    pub(super) log_subscriptions: mpsc::Receiver<Box<LogSubscription>>,
     pub(super) calls_rx: mpsc::Receiver<Box<FromManager>>,
 }
 
@@ -93,26 +86,9 @@ impl DispatcherState {
     pub(super) fn add_session(&self, node_id: NodeId, session_id: SessionId, services: AgentServices) -> SessionInbox {
         let wake = Arc::new(Notify::new());
         let close = watch::Sender::new(None);
-        let (diagnose_tx, diagnose_rx) = mpsc::channel(diagnostics::REQUESTS_QUEUED_MAX);
-        let (log_subscriptions, subscriptions_rx) = mpsc::channel(LOG_SUBSCRIPTIONS_QUEUED_MAX);
         let (calls_tx, calls_rx) = mpsc::channel(CALLS_QUEUED_MAX);
-        let inbox = SessionInbox {
-            wake: Arc::clone(&wake),
-            closing: close.subscribe(),
-            diagnose_rx,
-            log_subscriptions: subscriptions_rx,
-            calls_rx,
-        };
-        let entry = SessionHandle {
-            session_id,
-            wake,
-            close,
-            diagnose_tx,
-            progress: draining::NetworkProgress::default(),
-            log_subscriptions,
-            calls_tx,
-            services,
-        };
+        let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), calls_rx };
+        let entry = SessionHandle { session_id, wake, close, progress: draining::NetworkProgress::default(), calls_tx, services };
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));

@@ -47,18 +47,18 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
         }
         // A sender that gave up repeats its reports in a new request.
         requests.retain(|r| !r.response_tx.is_closed());
-        let response_tx = commit_reports(&store, &requests).await;
+        let response_tx = commit_reports(&store, &mut requests).await;
         for request in requests {
             drop(request.response_tx.send(response_tx.clone()));
         }
     }
 }
 
-async fn commit_reports(store: &Store, requests: &[StatusRequest]) -> LeaderResponse {
+async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> LeaderResponse {
     // A node can appear twice after a reconnect. Its last report of each task wins.
     let mut by_node: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     for request in requests {
-        let reports = request.reports.iter().map(|r| (r.task_id, r.status.clone()));
+        let reports = std::mem::take(&mut request.reports).into_iter().map(|r| (r.task_id, r.status));
         by_node.entry(request.node_id).or_default().extend(reports);
     }
     for _ in 0..CONFLICT_RETRIES_MAX {

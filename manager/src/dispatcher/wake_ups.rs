@@ -29,14 +29,16 @@ use tokio::{
 
 /// Each service in a bulk entry has at least this many tasks in it, so that the restart of another service's task never waits.
 const BULK_TASKS_MIN: usize = 100;
-/// A large change counts as complete after this time without a bulk entry.
-const BULK_GAP_MAX: Duration = Duration::from_millis(500);
+/// A large change counts as complete after a pause of this many times the longest gap between its bulk entries, within these bounds.
+const GAPS_PER_PAUSE: u32 = 2;
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The longest time for which wake-ups are merged. The planner stores more than 100,000 tasks in it.
 const MERGE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The same if endpoints changed. The nodes send traffic to ended tasks meanwhile.
 const NETWORK_MERGE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The runtime serves its queue in order. Behind thousands of woken sessions, Raft's heartbeats would wait until the leader is deposed.
-const SESSIONS_PER_STEP: usize = 16;
+const SESSIONS_PER_STEP: usize = 8;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// Changes of data path addresses are batched for this long. Otherwise each of a thousand joining nodes would wake a thousand sessions. A
 /// session that wakes for another reason sends the addresses earlier.
@@ -101,14 +103,32 @@ fn is_bulk_entry(events: &[Event]) -> bool {
 }
 
 async fn wake_after_bulk_entries(shared: &DispatcherState, mut networks_rx: mpsc::UnboundedReceiver<BTreeSet<NetworkId>>) {
-    while let Some(mut networks) = networks_rx.recv().await {
-        let started_at = Instant::now();
+    // The changed networks of the bulk entries that arrived during the previous wake-ups.
+    let mut pending: Option<BTreeSet<NetworkId>> = None;
+    loop {
+        let Some(mut networks) = (if pending.is_some() { pending.take() } else { networks_rx.recv().await }) else { return };
+        let (started_at, mut longest_gap) = (Instant::now(), None::<Duration>);
         loop {
             let deadline = started_at + if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
-            let Ok(Some(more)) = timeout_at(deadline.min(Instant::now() + BULK_GAP_MAX), networks_rx.recv()).await else { break };
+            let pause = longest_gap.map_or(PAUSE_MAX, |gap| (gap * GAPS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
+            let gap_start = Instant::now();
+            let Ok(Some(more)) = timeout_at(deadline.min(gap_start + pause), networks_rx.recv()).await else { break };
+            longest_gap = longest_gap.max(Some(gap_start.elapsed()));
             networks.extend(more);
         }
-        wake_in_steps(&outdated_sessions(shared, &networks)).await;
+        let deadline = Instant::now() + MERGE_TIME_MAX;
+        for step in outdated_sessions(shared, &networks).chunks(SESSIONS_PER_STEP) {
+            // While the leader is behind, the reports of further nodes would only wait in memory. Endpoints must not wait for the leader.
+            while networks.is_empty() && pending.as_ref().is_none_or(BTreeSet::is_empty) {
+                // All are cancel-safe.
+                tokio::select! {
+                    biased;
+                    Some(more) = networks_rx.recv() => pending.get_or_insert_default().extend(more),
+                    _ = timeout_at(deadline, shared.outbox_permits.acquire()) => break,
+                }
+            }
+            wake_in_steps(step).await;
+        }
     }
 }
 

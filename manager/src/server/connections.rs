@@ -113,7 +113,9 @@ impl Server {
         const TOO_MANY: &str = "the peer has too many connections";
         tcp.set_nodelay(true)?;
         let acceptor = TlsAcceptor::from(Arc::clone(&self.tls.read().expect("the lock is not poisoned")));
-        let stream = timeout(HANDSHAKE_TIMEOUT, handshake.run(acceptor.accept(tcp))).await?.ok_or(TOO_MANY)??;
+        // Without the boxes this future would hold several copies of the TLS state for as long as the connection lives.
+        let accept = Box::pin(async { acceptor.accept(tcp).await.map(Box::new) });
+        let stream = timeout(HANDSHAKE_TIMEOUT, handshake.run(accept)).await?.ok_or(TOO_MANY)??;
         let peer = Peer::from_chain(stream.get_ref().1.peer_certificates())
             .inspect_err(|error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"))?;
         let Some(identity) = peer.identity() else {
@@ -121,7 +123,7 @@ impl Server {
             let lease = timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip()))).await?;
             let mut lease = lease.flatten().ok_or(TOO_MANY)?;
             drop(handshake);
-            return lease.run(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME)).await.ok_or(TOO_MANY)?;
+            return lease.run(Box::pin(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME))).await.ok_or(TOO_MANY)?;
         };
         drop(handshake);
         let _reservation = self.node_connections.reserve(identity.node_id.clone(), 1).ok_or(TOO_MANY)?;
@@ -130,7 +132,13 @@ impl Server {
         self.serve_http(stream, peer, from, (valid_for + EXPIRED_GRACE).min(LIFETIME_MAX)).await
     }
 
-    async fn serve_http(&self, stream: TlsStream<TcpStream>, peer: Peer, from: SocketAddr, lifetime: Duration) -> Result<(), CloseReason> {
+    async fn serve_http(
+        &self,
+        stream: Box<TlsStream<TcpStream>>,
+        peer: Peer,
+        from: SocketAddr,
+        lifetime: Duration,
+    ) -> Result<(), CloseReason> {
         let (streams_max, stream_window_bytes, connection_window_bytes) = match peer {
             Peer::Anonymous => (4, 64 << 10, 64 << 10),
             Peer::Worker(_) => (64, 256 << 10, 512 << 10),

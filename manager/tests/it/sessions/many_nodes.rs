@@ -60,3 +60,26 @@ async fn reports_wait_in_their_sessions_while_the_leader_is_slow() {
         while agent.receive().await != (FromManager::StatusesAcked { seq: 1 }) {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_plan_waits_for_the_queued_reports() {
+    let world = world().await;
+    let mut agents = connect_all(&world).await;
+    let gate = world.link.report_gate.write().await;
+    join_all(agents[1..].iter().map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() }))).await;
+    let numbered = |number: usize| Task { id: TaskId::from_random((number as u128).to_be_bytes()), ..task(0, node(number % NODES)) };
+    put(&world.store, Actor::Planner, (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect()).await;
+    let (started_at, stall) = (Instant::now(), Duration::from_millis(600));
+    sleep(stall / 2).await;
+    join_all(agents.iter().map(|agent| agent.send(FromAgent::Heartbeat))).await;
+    let leader_recovers = async {
+        sleep(stall / 2).await;
+        drop(gate);
+    };
+    let receive = async {
+        agents[0].receive_assignment().await;
+        started_at.elapsed()
+    };
+    let ((), received_after) = tokio::join!(leader_recovers, receive);
+    assert!(received_after >= stall, "{received_after:?}");
+}
