@@ -113,7 +113,11 @@ pub(super) fn percent_encoded(text: &str) -> String {
 }
 
 fn encoded(text: &str, is_plain: impl Fn(u8) -> bool) -> String {
-    text.bytes().map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if is_plain(byte) { encoded.push(char::from(byte)) } else { encoded.push_str(&format!("%{byte:02X}")) }
+    }
+    encoded
 }
 
 /// Decodes percent signs, and plus signs in a form. `None`: a percent sign lacks its two digits.
