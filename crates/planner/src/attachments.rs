@@ -190,7 +190,7 @@ fn task_of(
             ..TaskStatus::default()
         },
         running_since: Some(now),
-        attachments: vec![attachment],
+        attachments: [attachment].into(),
         ..Task::new(TaskId::from_random(ids.random()), spec, now)
     }
 }

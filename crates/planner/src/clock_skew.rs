@@ -97,7 +97,9 @@ impl Correction {
             updated_at: self.correct(task.updated_at),
             running_since: task.running_since.map(|at| self.correct(at)),
             start_after: task.start_after.map(|at| self.correct(at)),
-            predecessor: task.predecessor.map(|predecessor| Predecessor { until: self.correct(predecessor.until), ..predecessor }),
+            predecessor: task
+                .predecessor()
+                .map(|predecessor| Box::new(Predecessor { until: self.correct(predecessor.until), ..predecessor })),
             drain_deadline: task.drain_deadline.map(|at| self.correct(at)),
             restarts: task.restarts.iter().map(|at| self.correct(*at)).collect(),
             failures: task.failures.iter().map(|failure| NodeFailure { at: self.correct(failure.at), ..*failure }).collect(),

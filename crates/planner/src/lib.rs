@@ -33,7 +33,6 @@ mod task_reports;
 mod constraint;
 mod defaults;
 mod dirty_set;
-mod id_map;
 mod predicates;
 mod slots;
 mod spec_diff;

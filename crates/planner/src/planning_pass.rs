@@ -8,6 +8,7 @@ use crate::{
     slots::{ServiceView, SlotKey},
     template::{Template, Templates},
 };
+use smallvec::SmallVec;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +17,8 @@ use std::{
 };
 use swarm_state::{Change, Node, Object, Service, State, Task};
 use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp};
+
+type SlotDrafts = SmallVec<[TaskDraft; 1]>;
 
 #[derive(Debug, Clone)]
 struct TaskDraft {
@@ -54,7 +57,7 @@ pub(crate) struct PlanningPass<'a> {
     pub(crate) swappable: &'a BTreeSet<TaskId>,
     pub(crate) allocations: Allocations,
     services: BTreeMap<ServiceId, Arc<Service>>,
-    slots: BTreeMap<ServiceId, BTreeMap<SlotKey, Vec<TaskDraft>>>,
+    slots: BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     /// The slots whose new tasks carry a failure history.
     failing: BTreeSet<(ServiceId, SlotKey)>,
     changes: usize,
@@ -233,11 +236,11 @@ impl<'a> PlanningPass<'a> {
 }
 
 fn drafts_of<'d>(
-    slots: &'d mut BTreeMap<ServiceId, BTreeMap<SlotKey, Vec<TaskDraft>>>,
+    slots: &'d mut BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     views: &BTreeMap<ServiceId, ServiceView>,
     service: ServiceId,
     key: SlotKey,
-) -> &'d mut Vec<TaskDraft> {
+) -> &'d mut SlotDrafts {
     slots.entry(service).or_default().entry(key).or_insert_with(|| {
         let tasks = views.get(&service).map_or(&[][..], |view| view.tasks(key));
         tasks.iter().map(|t| TaskDraft { old: Some(Arc::clone(t)), new: Some(Arc::clone(t)) }).collect()

@@ -24,12 +24,12 @@ pub(crate) fn is_unplaced(task: &Task) -> bool {
 
 /// Whether the task's predecessor keeps running until this task is ready.
 pub(crate) fn awaits_handover(task: &Task) -> bool {
-    is_live(task) && task.predecessor.is_some_and(|predecessor| predecessor.until.is_zero())
+    is_live(task) && task.predecessor().is_some_and(|predecessor| predecessor.until.is_zero())
 }
 
 /// Returns the live predecessor that stops as soon as `task` is ready.
 pub(crate) fn task_to_replace<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option<&'t Arc<Task>> {
-    let predecessor = task.predecessor.filter(|predecessor| predecessor.until.is_zero())?;
+    let predecessor = task.predecessor().filter(|predecessor| predecessor.until.is_zero())?;
     tasks.iter().find(|t| t.id == predecessor.task && is_live(t))
 }
 

@@ -1,6 +1,7 @@
 //! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history of that task.
 
 use crate::predicates::{awaits_handover, is_desired, is_unplaced};
+use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -57,7 +58,7 @@ impl Occupancy {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slot {
     /// Oldest first.
-    tasks: Vec<Arc<Task>>,
+    tasks: SmallVec<[Arc<Task>; 1]>,
     taken: bool,
 }
 
@@ -74,7 +75,9 @@ impl Slot {
 /// The slots of one service, derived from its tasks.
 #[derive(Debug)]
 pub(crate) struct ServiceView {
-    slots: BTreeMap<SlotKey, Slot>,
+    /// With a `SlotKey` as its key, this map would take two thirds more memory.
+    by_number: BTreeMap<u64, Slot>,
+    by_node: BTreeMap<NodeId, Slot>,
     taken: usize,
     /// The numbers of the unoccupied slots below `unscanned`.
     free: BTreeSet<u64>,
@@ -87,15 +90,18 @@ pub(crate) struct ServiceView {
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (slots, unplaced, failing, handovers) = Default::default();
-        Self { slots, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers }
+        let (by_number, by_node, unplaced, failing, handovers) = Default::default();
+        Self { by_number, by_node, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers }
     }
 }
 
 impl ServiceView {
     pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Arc<Task>>) {
         let Some(key) = new.map(|t| SlotKey::of(t)).or_else(|| old.map(SlotKey::of)) else { return };
-        let slot = self.slots.entry(key).or_default();
+        let slot = match key {
+            SlotKey::Number(number) => self.by_number.entry(number).or_default(),
+            SlotKey::Node(node) => self.by_node.entry(node).or_default(),
+        };
         if let Some(old) = old {
             slot.tasks.retain(|t| t.id != old.id);
         }
@@ -110,7 +116,10 @@ impl ServiceView {
         set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
         set_membership(&mut self.handovers, key, slot.tasks.iter().any(|t| awaits_handover(t)));
         if slot.tasks.is_empty() {
-            self.slots.remove(&key);
+            match key {
+                SlotKey::Number(number) => self.by_number.remove(&number),
+                SlotKey::Node(node) => self.by_node.remove(&node),
+            };
         }
         if let SlotKey::Number(number) = key
             && is_taken != was_taken
@@ -124,12 +133,12 @@ impl ServiceView {
 
     /// Returns the slots that have tasks, in order.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (SlotKey, &Slot)> {
-        self.slots.iter().map(|(key, slot)| (*key, slot))
+        self.slots_from(0)
     }
 
     /// Returns a slot's tasks, oldest first.
     pub(crate) fn tasks(&self, key: SlotKey) -> &[Arc<Task>] {
-        self.slots.get(&key).map_or(&[], Slot::tasks)
+        self.slot(key).map_or(&[], Slot::tasks)
     }
 
     /// Returns the lowest number of an unoccupied slot.
@@ -138,7 +147,8 @@ impl ServiceView {
     }
 
     pub(crate) fn slots_from(&self, number: u64) -> impl Iterator<Item = (SlotKey, &Slot)> {
-        self.slots.range(SlotKey::Number(number)..).map(|(key, slot)| (*key, slot))
+        let numbered = self.by_number.range(number..).map(|(number, slot)| (SlotKey::Number(*number), slot));
+        numbered.chain(self.by_node.iter().map(|(node, slot)| (SlotKey::Node(*node), slot)))
     }
 
     /// Returns the number of slots that count as replicas.
@@ -147,7 +157,7 @@ impl ServiceView {
     }
 
     pub(crate) fn is_taken(&self, key: SlotKey) -> bool {
-        self.slots.get(&key).is_some_and(Slot::is_taken)
+        self.slot(key).is_some_and(Slot::is_taken)
     }
 
     /// Returns the slots with a task that waits for a node.
@@ -166,7 +176,14 @@ impl ServiceView {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.by_number.is_empty() && self.by_node.is_empty()
+    }
+
+    fn slot(&self, key: SlotKey) -> Option<&Slot> {
+        match key {
+            SlotKey::Number(number) => self.by_number.get(&number),
+            SlotKey::Node(node) => self.by_node.get(&node),
+        }
     }
 }
 

@@ -3,10 +3,9 @@
 use crate::{
     constraint::{Constraint, SpreadKey, parse_constraints},
     defaults::{RESTART_DELAY, STOP_GRACE, duration},
-    id_map::IdMap,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_state::{Node, Task};
+use swarm_state::{IdMap, Node, Task};
 use swarm_types::{GenericResource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, SharedSpec, SpecId, TaskSpec};
 
 /// A parsed task template. The CPU, memory and generic amounts are reservations.

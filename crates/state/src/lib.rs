@@ -14,9 +14,12 @@
 pub mod apply;
 pub mod change;
 mod claims;
-mod layered_map;
+mod id_map;
 mod name;
 pub mod objects;
+mod payload_table;
+mod row_index;
+mod rows;
 pub mod snapshot;
 pub mod tables;
 mod task_table;
@@ -24,6 +27,7 @@ pub mod view;
 
 pub use apply::{ApplyOutcome, Event};
 pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
+pub use id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use tables::State;
 pub use task_table::TaskClass;

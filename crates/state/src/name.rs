@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 ///
 /// A write to a persistent map copies the neighbouring keys. Integers are cheap to copy, whereas each shared string needs an update of its
 /// reference count. Two names share a key only through a 128-bit hash collision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NameKey(u128);
 
 impl NameKey {
@@ -15,6 +15,10 @@ impl NameKey {
         let digest = if is_lower { Sha256::digest(name) } else { Sha256::digest(name.to_lowercase()) };
         let (half, _) = digest.split_first_chunk().expect("a digest has 32 bytes");
         Self(u128::from_be_bytes(*half))
+    }
+
+    pub(crate) fn hash(self) -> u64 {
+        self.0 as u64
     }
 }
 

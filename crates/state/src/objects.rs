@@ -7,6 +7,7 @@ use swarm_types::{
     ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, Role, ServiceId,
     ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
+use thin_vec::ThinVec;
 
 /// The single cluster object. `api.join_tokens` is always set here, even though some API responses omit it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -208,7 +209,7 @@ pub struct Rollout {
     pub last_slot_done: Timestamp,
 }
 
-/// A stored task. It refers to its template by id to stay small.
+/// A stored task. To stay small it refers to its template by id, and an empty list takes one word.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
@@ -233,18 +234,18 @@ pub struct Task {
     pub start_after: Option<Timestamp>,
     /// The desired state stays `ready` until the predecessor has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub predecessor: Option<Predecessor>,
+    pub predecessor: Option<Box<Predecessor>>,
     /// Set on the old task and its successors while the slot moves off a drained node. Until this time the old task may keep running, and
     /// the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_deadline: Option<Timestamp>,
     /// The slot's restarts with this template, oldest first, including the one that created this task. Holds at most `max_attempts`
     /// entries.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restarts: Vec<Timestamp>,
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub restarts: ThinVec<Timestamp>,
     /// The slot's recent failures with this template, oldest first. The scheduler ranks nodes with many failures last.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failures: Vec<NodeFailure>,
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub failures: ThinVec<NodeFailure>,
     /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An ended task without this flag keeps its
     /// slot, because the restart policy allows no replacement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -255,13 +256,13 @@ pub struct Task {
     /// The leader's time of the first `running` report. An update's monitor period counts from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub generic_resources: Vec<GenericResource>,
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub generic_resources: ThinVec<GenericResource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
     /// One entry per network. The task releases the addresses when it ends, and the entries remain for display.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attachments: Vec<Attachment>,
+    #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
+    pub attachments: ThinVec<Attachment>,
 }
 
 /// A task's addresses on one network.
@@ -348,15 +349,20 @@ impl Task {
             start_after: None,
             predecessor: None,
             drain_deadline: None,
-            restarts: Vec::new(),
-            failures: Vec::new(),
+            restarts: ThinVec::new(),
+            failures: ThinVec::new(),
             replaced: false,
             by_update: false,
             running_since: None,
-            generic_resources: Vec::new(),
+            generic_resources: ThinVec::new(),
             job_iteration: None,
-            attachments: Vec::new(),
+            attachments: ThinVec::new(),
         }
+    }
+
+    #[must_use]
+    pub fn predecessor(&self) -> Option<Predecessor> {
+        self.predecessor.as_deref().copied()
     }
 
     /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.

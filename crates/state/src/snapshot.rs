@@ -42,7 +42,7 @@ impl State {
     /// Writes the whole state. After an error the output is unusable.
     pub fn write_to(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
         out.write_all(&[FORMAT])?;
-        let payloads = self.secrets.len() + self.configs.len();
+        let payloads = self.secrets.rows.len() + self.configs.rows.len();
         let lists = self.specs.len() + self.nodes.len() + self.services.len() + self.tasks.len() + self.networks.len() + payloads;
         let objects = (lists + usize::from(self.cluster.is_some())) as u64;
         let changed = self.changed.iter().map(|(t, i)| (*t, *i)).collect();
@@ -50,10 +50,10 @@ impl State {
         if let Some(cluster) = &self.cluster {
             write_frame(out, &Object::Cluster(Arc::clone(cluster)))?;
         }
-        for secret in self.secrets.values() {
+        for secret in self.secrets() {
             write_frame(out, &Object::Secret(Arc::clone(secret)))?;
         }
-        for config in self.configs.values() {
+        for config in self.configs() {
             write_frame(out, &Object::Config(Arc::clone(config)))?;
         }
         for spec in self.specs.values() {
@@ -158,8 +158,6 @@ impl PartialEq for State {
             && self.networks_by_name == other.networks_by_name
             && self.ports == other.ports
             && self.addresses == other.addresses
-            && self.secrets_by_name == other.secrets_by_name
-            && self.configs_by_name == other.configs_by_name
             && self.changed == other.changed
             && self.specs.keys().all(|id| self.spec_uses(*id) == other.spec_uses(*id))
     }

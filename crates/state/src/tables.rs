@@ -1,16 +1,14 @@
 //! Stores the objects in tables and maintains the indexes. Lookups by name ignore case.
 //!
-//! Iterators yield tasks in an order that may differ between managers, and all other objects in id order.
+//! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, layered_map::LayeredMap, name::NameKey,
+    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, name::NameKey, payload_table::PayloadTable,
     task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
-use swarm_types::{
-    Config, ConfigId, NetworkId, NodeId, PayloadObject, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
-};
+use swarm_types::{Config, ConfigId, NetworkId, NodeId, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version};
 
 /// The replicated state at one log index. A clone costs a few reference counts.
 ///
@@ -25,8 +23,8 @@ pub struct State {
     pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
     pub(crate) tasks: TaskTable,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
-    pub(crate) secrets: OrdMap<SecretId, Arc<Secret>>,
-    pub(crate) configs: OrdMap<ConfigId, Arc<Config>>,
+    pub(crate) secrets: PayloadTable<SecretId>,
+    pub(crate) configs: PayloadTable<ConfigId>,
     pub(crate) services_by_name: OrdMap<NameKey, ServiceId>,
     pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
     pub(crate) networks_by_name: OrdMap<NameKey, NetworkId>,
@@ -34,8 +32,6 @@ pub struct State {
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
     pub(crate) addresses: OrdMap<(NetworkId, IpAddr), Key>,
-    pub(crate) secrets_by_name: LayeredMap<NameKey, SecretId>,
-    pub(crate) configs_by_name: LayeredMap<NameKey, ConfigId>,
     /// The number of references to each template. A zero entry stays until the template is deleted.
     pub(crate) spec_uses: OrdMap<SpecId, u64>,
     /// Log index of the last change of each table.
@@ -205,30 +201,30 @@ impl State {
 
     #[must_use]
     pub fn secret(&self, id: SecretId) -> Option<&Arc<Secret>> {
-        self.secrets.get(&id)
+        self.secrets.rows.get(&id)
     }
 
     #[must_use]
     pub fn secret_named(&self, name: &str) -> Option<&Arc<Secret>> {
-        self.secrets.get(self.secrets_by_name.get(&NameKey::of(name))?)
+        self.secrets.named(name)
     }
 
     pub fn secrets(&self) -> impl DoubleEndedIterator<Item = &Arc<Secret>> {
-        self.secrets.values()
+        self.secrets.rows.values()
     }
 
     #[must_use]
     pub fn config(&self, id: ConfigId) -> Option<&Arc<Config>> {
-        self.configs.get(&id)
+        self.configs.rows.get(&id)
     }
 
     #[must_use]
     pub fn config_named(&self, name: &str) -> Option<&Arc<Config>> {
-        self.configs.get(self.configs_by_name.get(&NameKey::of(name))?)
+        self.configs.named(name)
     }
 
     pub fn configs(&self) -> impl DoubleEndedIterator<Item = &Arc<Config>> {
-        self.configs.values()
+        self.configs.rows.values()
     }
 
     #[must_use]
@@ -240,8 +236,8 @@ impl State {
             Key::Task(id) => self.tasks.get(&id).cloned().map(Object::Task),
             Key::Spec(id) => self.specs.get(&id).cloned().map(Object::Spec),
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
-            Key::Secret(id) => self.secrets.get(&id).cloned().map(Object::Secret),
-            Key::Config(id) => self.configs.get(&id).cloned().map(Object::Config),
+            Key::Secret(id) => self.secrets.rows.get(&id).cloned().map(Object::Secret),
+            Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
         }
     }
 
@@ -255,8 +251,8 @@ impl State {
             Key::Task(id) => self.tasks.get(&id).map(|t| t.version),
             Key::Spec(id) => self.specs.get(&id).map(|_| Version::default()),
             Key::Network(id) => self.networks.get(&id).map(|n| n.version),
-            Key::Secret(id) => self.secrets.get(&id).map(|s| s.version),
-            Key::Config(id) => self.configs.get(&id).map(|c| c.version),
+            Key::Secret(id) => self.secrets.rows.get(&id).map(|s| s.version),
+            Key::Config(id) => self.configs.rows.get(&id).map(|c| c.version),
         }
     }
 
@@ -282,8 +278,8 @@ impl State {
                 }
                 old.map(Object::Network)
             }
-            Object::Secret(new) => put_named(&mut self.secrets, &mut self.secrets_by_name, new).map(Object::Secret),
-            Object::Config(new) => put_named(&mut self.configs, &mut self.configs_by_name, new).map(Object::Config),
+            Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
+            Object::Config(new) => self.configs.insert(new).map(Object::Config),
             Object::Service(new) => {
                 let old = self.services.insert(new.id, Arc::clone(&new));
                 self.use_service_specs(&new, 1);
@@ -326,8 +322,8 @@ impl State {
                 self.spec_uses.remove(&id);
                 self.specs.remove(&id).map(Object::Spec)
             }
-            Key::Secret(id) => delete_named(&mut self.secrets, &mut self.secrets_by_name, id).map(Object::Secret),
-            Key::Config(id) => delete_named(&mut self.configs, &mut self.configs_by_name, id).map(Object::Config),
+            Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
+            Key::Config(id) => self.configs.remove(id).map(Object::Config),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);
@@ -399,28 +395,4 @@ impl State {
         let uses = self.spec_uses.entry(id).or_insert(0);
         *uses = uses.checked_add_signed(by).expect("a template is released only after it was referenced");
     }
-}
-
-fn put_named<Id: Ord + Copy>(
-    objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
-    names: &mut LayeredMap<NameKey, Id>,
-    new: Arc<PayloadObject<Id>>,
-) -> Option<Arc<PayloadObject<Id>>> {
-    let (id, name) = (new.id, NameKey::of(&new.spec.name));
-    let old = objects.insert(id, new);
-    if let Some(old) = &old {
-        names.remove(&NameKey::of(&old.spec.name));
-    }
-    names.insert(name, id);
-    old
-}
-
-fn delete_named<Id: Ord + Copy>(
-    objects: &mut OrdMap<Id, Arc<PayloadObject<Id>>>,
-    names: &mut LayeredMap<NameKey, Id>,
-    id: Id,
-) -> Option<Arc<PayloadObject<Id>>> {
-    let old = objects.remove(&id)?;
-    names.remove(&NameKey::of(&old.spec.name));
-    Some(old)
 }

@@ -1,10 +1,9 @@
-//! Stores the tasks in the order of their creation, and indexes them.
-//!
-//! A write to a persistent map copies a page, and updates the reference count of every object in that page. Tasks that were created
-//! together usually change together, so this order lets one log entry copy few pages. In the order of the random ids, each task of the
-//! entry would copy a page of its own.
+//! Stores the tasks, and indexes them by service and by node.
 
-use crate::{Task, layered_map::LayeredMap};
+use crate::{
+    Task,
+    rows::{Row, Rows},
+};
 use imbl::{OrdMap, OrdSet};
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_types::{NodeId, ServiceId, TaskId, TaskState, Version};
@@ -24,47 +23,10 @@ impl TaskClass {
     }
 }
 
-/// The position of a task in the table. It is not stored, and differs between managers.
-type Row = u64;
-
-const PAGE_ROWS: usize = 16;
-
-/// The tasks by row, in pages. The tree of the pages is small enough for the processor's cache.
-#[derive(Debug, Clone, Default)]
-struct Rows {
-    /// No page is empty.
-    pages: OrdMap<Row, Arc<[Option<Arc<Task>>; PAGE_ROWS]>>,
-    len: usize,
-}
-
-impl Rows {
-    fn position(row: Row) -> (Row, usize) {
-        (row / PAGE_ROWS as Row, (row % PAGE_ROWS as Row) as usize)
-    }
-
-    fn get(&self, row: Row) -> Option<&Arc<Task>> {
-        let (page, index) = Self::position(row);
-        self.pages.get(&page)?[index].as_ref()
-    }
-
-    fn replace(&mut self, row: Row, new: Option<Arc<Task>>) -> Option<Arc<Task>> {
-        let (page, index) = Self::position(row);
-        let tasks = Arc::make_mut(self.pages.entry(page).or_default());
-        let old = std::mem::replace(&mut tasks[index], new);
-        self.len = self.len + usize::from(tasks[index].is_some()) - usize::from(old.is_some());
-        if tasks.iter().all(Option::is_none) {
-            self.pages.remove(&page);
-        }
-        old
-    }
-}
-
 /// Invariants: the indexes and the counts match `rows`, and have no empty entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskTable {
-    rows: Rows,
-    next_row: Row,
-    by_id: LayeredMap<TaskId, Row>,
+    rows: Rows<Task>,
     by_service: OrdMap<ServiceId, OrdSet<Row>>,
     by_node: OrdMap<NodeId, OrdSet<Row>>,
     counts: OrdMap<ServiceId, OrdMap<TaskClass, u64>>,
@@ -72,15 +34,15 @@ pub(crate) struct TaskTable {
 
 impl TaskTable {
     pub(crate) fn get(&self, id: &TaskId) -> Option<&Arc<Task>> {
-        self.rows.get(*self.by_id.get(id)?)
+        self.rows.get(id)
     }
 
     pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &Arc<Task>> {
-        self.rows.pages.values().flat_map(|page| page.iter().flatten())
+        self.rows.values()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.rows.len
+        self.rows.len()
     }
 
     pub(crate) fn services(&self) -> impl Iterator<Item = ServiceId> {
@@ -88,11 +50,11 @@ impl TaskTable {
     }
 
     pub(crate) fn of_service(&self, id: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.by_service.get(&id).into_iter().flatten().filter_map(|row| self.rows.get(*row))
+        self.by_service.get(&id).into_iter().flatten().filter_map(|row| self.rows.at(*row))
     }
 
     pub(crate) fn of_node(&self, id: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        self.by_node.get(&id).into_iter().flatten().filter_map(|row| self.rows.get(*row))
+        self.by_node.get(&id).into_iter().flatten().filter_map(|row| self.rows.at(*row))
     }
 
     pub(crate) fn counts(&self, id: ServiceId) -> impl Iterator<Item = (TaskClass, u64)> {
@@ -101,22 +63,15 @@ impl TaskTable {
 
     /// Stores a task and returns the one that it replaces.
     pub(crate) fn insert(&mut self, new: &Arc<Task>) -> Option<Arc<Task>> {
-        let row = self.by_id.get(&new.id).copied().unwrap_or_else(|| {
-            self.next_row += 1;
-            self.by_id.insert(new.id, self.next_row);
-            self.next_row
-        });
-        let old = self.rows.replace(row, Some(Arc::clone(new)));
+        let (row, old) = self.rows.insert(Arc::clone(new));
         self.update_indexes(row, old.as_deref(), Some(new));
         old
     }
 
     pub(crate) fn remove(&mut self, id: &TaskId) -> Option<Arc<Task>> {
-        let row = *self.by_id.get(id)?;
-        self.by_id.remove(id);
-        let old = self.rows.replace(row, None);
-        self.update_indexes(row, old.as_deref(), None);
-        old
+        let (row, old) = self.rows.remove(id)?;
+        self.update_indexes(row, Some(&old), None);
+        Some(old)
     }
 
     fn update_indexes(&mut self, row: Row, old: Option<&Task>, new: Option<&Task>) {
@@ -144,16 +99,14 @@ impl TaskTable {
     /// Returns an index with task ids in the place of rows.
     fn resolve_rows<K: Ord + Copy>(&self, index: &OrdMap<K, OrdSet<Row>>) -> BTreeSet<(K, Option<TaskId>)> {
         let entries = index.iter().flat_map(|(key, rows)| rows.iter().map(move |row| (*key, row)));
-        entries.map(|(key, row)| (key, self.rows.get(*row).map(|task| task.id))).collect()
+        entries.map(|(key, row)| (key, self.rows.at(*row).map(|task| task.id))).collect()
     }
 }
 
 /// Ignores the rows.
 impl PartialEq for TaskTable {
     fn eq(&self, other: &Self) -> bool {
-        self.len() == other.len()
-            && self.by_id.keys().count() == other.by_id.keys().count()
-            && self.values().all(|task| other.get(&task.id) == Some(task))
+        self.rows == other.rows
             && self.resolve_rows(&self.by_service) == other.resolve_rows(&other.by_service)
             && self.resolve_rows(&self.by_node) == other.resolve_rows(&other.by_node)
             && self.counts == other.counts

@@ -43,7 +43,7 @@ impl Task {
             status: self.status.clone(),
             desired_state: self.desired_state,
             networks_attachments: Vec::new(),
-            generic_resources: self.generic_resources.clone(),
+            generic_resources: self.generic_resources.to_vec(),
             job_iteration: self.job_iteration,
         }
     }

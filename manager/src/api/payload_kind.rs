@@ -6,7 +6,7 @@ use swarm_state::{Object, State};
 use swarm_types::{Config, ConfigId, ContainerSpec, Payload, PayloadObject, PayloadSpec, Secret, SecretId};
 
 /// Implemented by the id types of secrets and configs.
-pub(super) trait PayloadKind: Copy + Eq + Serialize + fmt::Display + 'static {
+pub(super) trait PayloadKind: Copy + Ord + Serialize + fmt::Display + 'static {
     /// The noun in error messages.
     const NOUN: &'static str;
     /// The exclusive limit for the data size.

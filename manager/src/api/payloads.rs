@@ -28,7 +28,8 @@ pub(super) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, state: &St
             && filters.matches_exactly("names", &object.spec.name)
             && filters.matches_labels("label", &object.spec.labels)
     };
-    let objects: Vec<Arc<PayloadObject<K>>> = K::all(state).filter(|o| is_match(o)).map(K::to_api).collect();
+    let mut objects: Vec<Arc<PayloadObject<K>>> = K::all(state).filter(|o| is_match(o)).map(K::to_api).collect();
+    objects.sort_unstable_by_key(|object| object.id);
     json(StatusCode::OK, &objects)
 }
 

@@ -21,7 +21,8 @@ const FALLBACK_ADDRS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct SentAssignments {
     generation: Option<Generation>,
-    tasks: BTreeMap<TaskId, AssignedTask>,
+    /// The desired state of each task. Its template and its slot never change.
+    tasks: BTreeMap<TaskId, TaskState>,
     specs: BTreeSet<SpecId>,
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
@@ -101,11 +102,8 @@ impl SentAssignments {
         self.withhold_shutdowns(state, &mut desired);
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = self.generation.filter(|_| !complete);
-        let changed: Vec<AssignedTask> = desired
-            .values()
-            .filter(|t| self.tasks.get(&t.id).is_none_or(|old| from.is_none() || !same_assignment(old, t)))
-            .cloned()
-            .collect();
+        let is_changed = |task: &AssignedTask| from.is_none() || self.tasks.get(&task.id) != Some(&task.desired_state);
+        let changed: Vec<AssignedTask> = desired.values().filter(|task| is_changed(task)).cloned().collect();
         let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
         let payloads = self.payloads(state, &desired, from.is_none());
         self.networks = cursor;
@@ -116,7 +114,8 @@ impl SentAssignments {
         let specs_removed = self.specs.difference(&specs).copied().collect();
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
         let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
-        (self.generation, self.tasks, self.specs) = (Some(generation), desired, specs);
+        (self.generation, self.specs) = (Some(generation), specs);
+        self.tasks = desired.values().map(|task| (task.id, task.desired_state)).collect();
         Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
     }
 
@@ -168,7 +167,7 @@ impl SentAssignments {
             }
             let version = state.task(task.id).map_or(0, |t| t.version.index);
             let was_running = match self.tasks.get(&task.id) {
-                Some(sent) => sent.desired_state <= TaskState::Complete,
+                Some(desired_state) => *desired_state <= TaskState::Complete,
                 None => self.generation.is_none() && version > self.initial_index,
             };
             if !was_running {
@@ -201,11 +200,6 @@ fn runs_container(state: &State, task: &Task) -> bool {
     state.spec(task.spec).is_none_or(|spec| spec.template.network_attachment_spec.is_none())
 }
 
-/// Ignores the recorded state, which only echoes the agent's own reports.
-fn same_assignment(a: &AssignedTask, b: &AssignedTask) -> bool {
-    a.desired_state == b.desired_state && a.spec == b.spec && a.slot == b.slot
-}
-
 /// Compares all fields except the generation.
 fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
     let NodeConfig { generation: _, role, managers, fallback_addrs, root_ca, issuer, task_defaults } = old;
@@ -222,7 +216,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         desired_state: task.desired_state,
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
-        generic_resources: task.generic_resources.clone(),
+        generic_resources: task.generic_resources.to_vec(),
     }
 }
 

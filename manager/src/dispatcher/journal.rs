@@ -6,9 +6,9 @@
 
 use super::networks::{self, ChangedRows};
 use crate::store::Committed;
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
-use swarm_state::{Key, Object, State, Task};
+use swarm_state::{IdMap, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, TaskState};
 
 /// A session that lags by more entries sends a complete assignment.
@@ -126,7 +126,7 @@ pub(super) struct Journal {
     /// Cached addresses of all nodes, for nodes that get their first network.
     data_paths: Option<NetworkSnapshot>,
     /// The last log index that affected each node, if it is later than `all_nodes`.
-    nodes: HashMap<NodeId, u64>,
+    nodes: IdMap<NodeId, u64>,
     all_nodes: u64,
 }
 
@@ -173,11 +173,10 @@ impl Journal {
             }
             Some(nodes) => {
                 for id in nodes {
-                    if state.node(id).is_some() {
-                        self.nodes.insert(id, index);
-                    } else {
-                        self.nodes.remove(&id);
-                    }
+                    self.nodes.insert(id, index);
+                }
+                if self.nodes.len() > 2 * state.node_count() {
+                    self.nodes.retain(|id, _| state.node(*id).is_some());
                 }
             }
         }

@@ -73,9 +73,9 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
     let (restarts, failures) = inherited_history(pass, task);
     pass.recheck_at(until, key);
     pass.create(key, |new| {
-        new.predecessor = predecessor;
+        new.predecessor = predecessor.map(Box::new);
         new.drain_deadline = Some(until);
-        (new.restarts, new.failures) = (restarts, failures);
+        (new.restarts, new.failures) = (restarts.into(), failures.into());
     });
 }
 

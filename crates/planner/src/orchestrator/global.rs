@@ -58,7 +58,7 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
     if eligibility == NodeEligibility::Eligible && Occupancy::of(&pass.tasks(key)) == Occupancy::Free {
         let predecessor = stopping_predecessor(pass, key);
-        pass.create(key, |task| task.predecessor = predecessor);
+        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
     }
     cancel_abandoned_handover(pass, key);
     start_ready_tasks(pass, key);

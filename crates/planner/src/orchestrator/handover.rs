@@ -40,8 +40,8 @@ pub(crate) fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 pass.stop(key, old.id, true);
             }
             let predecessor = stopping_predecessor(pass, key);
-            pass.edit(key, task.id, |task| task.predecessor = predecessor);
-            Arc::make_mut(&mut task).predecessor = predecessor;
+            pass.edit(key, task.id, |task| task.predecessor = predecessor.map(Box::new));
+            Arc::make_mut(&mut task).predecessor = predecessor.map(Box::new);
         }
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),

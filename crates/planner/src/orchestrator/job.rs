@@ -64,7 +64,7 @@ fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
     if pass.is_global && eligibility == NodeEligibility::Eligible && Occupancy::of(&pass.tasks(key)) == Occupancy::Free {
         let predecessor = stopping_predecessor(pass, key);
-        pass.create(key, |task| task.predecessor = predecessor);
+        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
     }
     start_ready_tasks(pass, key);
 }
@@ -93,7 +93,7 @@ fn start_slots(pass: &mut ServicePass<'_, '_>) -> Progress {
             return Progress::SlotsOnly;
         }
         let predecessor = stopping_predecessor(pass, key);
-        pass.create(key, |task| task.predecessor = predecessor);
+        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
         missing -= 1;
     }
     Progress::Complete

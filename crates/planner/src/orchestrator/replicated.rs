@@ -100,7 +100,7 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64) -> Progress {
             return Progress::SlotsOnly;
         }
         let predecessor = if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
-        pass.create(key, |task| task.predecessor = predecessor);
+        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
         missing -= 1;
     }
     Progress::Complete

@@ -72,9 +72,9 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     pass.create(key, |new| {
         new.drain_deadline = drain_deadline;
         new.start_after = (!delay.is_zero()).then(|| now.after(delay));
-        new.predecessor = predecessor;
-        new.restarts = restarts;
-        new.failures = failures;
+        new.predecessor = predecessor.map(Box::new);
+        new.restarts = restarts.into();
+        new.failures = failures.into();
         new.by_update = by_update;
     });
 }
@@ -83,8 +83,8 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
 pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec<Timestamp>, Vec<NodeFailure>) {
     let now = pass.planning.now;
     let same_template = task.spec == pass.service().current.template;
-    let mut restarts = if same_template { task.restarts.clone() } else { Vec::new() };
-    let mut failures = if same_template { task.failures.clone() } else { Vec::new() };
+    let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
+    let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
     if ended_by_itself(task) {
         restarts.push(now);
     }
@@ -124,6 +124,6 @@ pub(crate) fn waits_until(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task)
     if let Some(after) = task.start_after.filter(|after| now < *after) {
         return Some(after);
     }
-    let predecessor = task.predecessor.filter(|predecessor| now < predecessor.until)?;
+    let predecessor = task.predecessor().filter(|predecessor| now < predecessor.until)?;
     pass.tasks(key).iter().any(|t| t.id != task.id && is_stopping(pass, t)).then_some(predecessor.until)
 }

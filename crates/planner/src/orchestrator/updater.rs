@@ -334,17 +334,18 @@ fn stop_superseded_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey, start_fir
     }
     // A cancelled drain can leave a waiting successor beside a running task. A handover makes that slot respect the parallelism.
     if let Some(old) = tasks.iter().find(|t| runs(t)).filter(|_| kept.status.state != TaskState::Running) {
-        return pass.edit(key, kept.id, |task| task.predecessor = Some(Predecessor { task: old.id, until: Timestamp::default() }));
+        return pass
+            .edit(key, kept.id, |task| task.predecessor = Some(Box::new(Predecessor { task: old.id, until: Timestamp::default() })));
     }
     for task in tasks.iter().filter(|t| is_desired(t) && t.id != kept.id) {
         pass.stop(key, task.id, true);
     }
     let predecessor =
-        if kept.desired_state == TaskState::Ready { kept.predecessor.or_else(|| stopping_predecessor(pass, key)) } else { None };
-    if kept.replaced || predecessor != kept.predecessor {
+        if kept.desired_state == TaskState::Ready { kept.predecessor().or_else(|| stopping_predecessor(pass, key)) } else { None };
+    if kept.replaced || predecessor != kept.predecessor() {
         pass.edit(key, kept.id, |task| {
             task.replaced = false;
-            task.predecessor = predecessor;
+            task.predecessor = predecessor.map(Box::new);
         });
     }
 }
@@ -389,7 +390,7 @@ fn start_replacements(pass: &mut ServicePass<'_, '_>, slots: &[SlotProgress], se
         let predecessor = handover.or_else(|| stopping_predecessor(pass, key));
         pass.create(key, |task| {
             task.by_update = true;
-            task.predecessor = predecessor;
+            task.predecessor = predecessor.map(Box::new);
         });
     }
     Progress::Complete

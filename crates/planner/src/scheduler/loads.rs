@@ -4,7 +4,6 @@
 
 use super::resources::GenericUsage;
 use crate::{
-    id_map::IdMap,
     predicates::is_on_node,
     template::{HostPort, Templates},
 };
@@ -13,7 +12,7 @@ use std::{
     ops::Bound,
     sync::Arc,
 };
-use swarm_state::{Node, Task};
+use swarm_state::{IdMap, Node, Task};
 use swarm_types::{GenericResource, NodeId, ServiceId, SpecId, TaskState};
 
 #[derive(Debug, Default)]
@@ -112,6 +111,11 @@ impl Loads {
                 position.map(|staying| self.by_staying.insert((staying, id.into())));
             }
         }
+    }
+
+    /// Returns the number of nodes that existed at the last [`Self::sort`].
+    pub(crate) fn sorted_count(&self) -> usize {
+        self.by_staying.len()
     }
 
     /// Returns the node after `cursor` in the order of the last [`Self::sort`].

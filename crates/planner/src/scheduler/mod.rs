@@ -93,11 +93,11 @@ fn with_addresses(
     for (key, task) in tasks {
         let attachments = endpoint_result.clone().and_then(|()| allocate_task_addresses(pass, &template.spec, &task.attachments));
         match attachments {
-            Ok(attachments) if attachments == task.attachments => ready.push((key, task)),
+            Ok(attachments) if task.attachments == attachments => ready.push((key, task)),
             Ok(attachments) => {
                 let id = task.id;
                 drop(task); // An unshared task is edited in place.
-                pass.edit(service, key, id, |task| task.attachments = attachments);
+                pass.edit(service, key, id, |task| task.attachments = attachments.into());
                 ready.extend(pass.tasks(service, key).iter().find(|t| t.id == id).map(|t| (key, Arc::clone(t))));
             }
             Err(reason) => keep_pending(pass, service, key, &task, &reason, &mut reasons),
@@ -194,7 +194,7 @@ fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: T
     let now = pass.now;
     pass.edit(service, key, task, |task| {
         task.node_id = Some(node);
-        task.generic_resources = generic;
+        task.generic_resources = generic.into();
         task.status = TaskStatus { state: TaskState::Assigned, timestamp: now, message: message.to_owned(), ..TaskStatus::default() };
     });
 }

@@ -37,14 +37,14 @@ pub(crate) struct NodeQueue {
 impl NodeQueue {
     /// `failing` are the nodes to try last.
     pub(crate) fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
-        let with_tasks = loads.of_service(request.service).filter(|(_, tasks)| tasks.staying > 0).map(|(node, _)| node);
-        let others = failing.iter().copied().filter(|node| loads.of_service_on(request.service, *node).staying == 0);
-        let ranked = with_tasks.chain(others).filter_map(|node| {
+        let with_tasks = loads.of_service(request.service).map(|(node, tasks)| (node, tasks.staying)).filter(|(_, count)| *count > 0);
+        let others = failing.iter().filter(|node| loads.of_service_on(request.service, **node).staying == 0).map(|node| (*node, 0));
+        let ranked = with_tasks.chain(others).filter_map(|(node, of_service)| {
             let load = loads.node(node).filter(|load| load.node.is_some())?;
-            let of_service = loads.of_service_on(request.service, node).staying;
             Some(Reverse(Rank { failing: failing.contains(&node), of_service, staying: load.staying, node: node.into() }))
         });
-        Self { heap: ranked.collect(), cursor: Some(None), failing }
+        let heap: BinaryHeap<_> = ranked.collect();
+        Self { cursor: (heap.len() < loads.sorted_count()).then_some(None), heap, failing }
     }
 
     /// Returns the best node that fits. The caller must assign the task before the next call.

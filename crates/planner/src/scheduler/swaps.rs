@@ -87,7 +87,7 @@ fn fit_together(state: &State, node: NodeId, mut replacements: Vec<Replacement<'
     }
     for replacement in &replacements {
         let Ok(generic_resources) = replacement.request.check(node, &loads) else { return Vec::new() };
-        let mut placed = Task { node_id: Some(node), generic_resources, ..(**replacement.new).clone() };
+        let mut placed = Task { node_id: Some(node), generic_resources: generic_resources.into(), ..(**replacement.new).clone() };
         placed.status.state = TaskState::Assigned;
         loads.replace(None, Some(&placed), templates);
     }

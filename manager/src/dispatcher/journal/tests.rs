@@ -57,7 +57,7 @@ impl World {
         let attachment =
             Attachment { network: network(n % NETWORKS), addresses: vec![format!("10.0.{}.{n}/24", n % NETWORKS).parse().expect("one")] };
         let mut task = swarm_fixtures::task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), swarm_types::Timestamp::default());
-        (task.node_id, task.status.state, task.attachments) = (Some(node(on)), state, vec![attachment]);
+        (task.node_id, task.status.state, task.attachments) = (Some(node(on)), state, [attachment].into());
         let stored = self.state.task(task.id).map(|task| task.version);
         task.version = stored.unwrap_or_default();
         self.put(if stored.is_some() { Actor::Agent } else { Actor::Planner }, vec![Object::Task(Arc::new(task))]);

@@ -20,7 +20,7 @@ async fn two_tasks_on_a_network(world: &World) -> swarm_types::NetworkId {
     put(&world.store, Actor::Operator, vec![Object::Network(Arc::new(network))]).await;
     for n in [1, 2] {
         let addresses = vec![format!("10.0.1.{}/24", n + 1).parse().expect("an address")];
-        let mut task = Task { attachments: vec![swarm_state::Attachment { network: id, addresses }], ..task(n, node(n)) };
+        let mut task = Task { attachments: [swarm_state::Attachment { network: id, addresses }].into(), ..task(n, node(n)) };
         task.status.state = TaskState::Running;
         put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task))]).await;
     }
@@ -46,7 +46,7 @@ async fn a_task_in_service_has_names_of_its_own() {
     let hostname = "kafka-{{.Task.Slot}}.{{.Service.Name}}".to_owned();
     spec.template.container_spec = Some(swarm_types::ContainerSpec { hostname, ..Default::default() });
     let mut third = Task { id: TaskId::from_random([3; 16]), spec: spec.id, service_id: Some(service), slot: 7, ..(**first).clone() };
-    third.attachments = vec![swarm_state::Attachment { network, addresses: vec!["10.0.1.9/24".parse().expect("an address")] }];
+    third.attachments = [swarm_state::Attachment { network, addresses: vec!["10.0.1.9/24".parse().expect("an address")] }].into();
     third.version = Version::default();
     third.status.state = TaskState::Starting;
     third.status.container_status = Some(swarm_types::ContainerStatus { container_id: "0123456789abcdef".repeat(4), ..Default::default() });

@@ -6,12 +6,14 @@ use std::{
 };
 
 /// No decision may depend on the iteration order of this map.
-pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
+pub type IdMap<K, V> = HashMap<K, V, IdHashBuilder>;
+pub(crate) type IdHashBuilder = BuildHasherDefault<IdHasher>;
 
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct IdHasher(u64);
+pub struct IdHasher(u64);
 
 impl Hasher for IdHasher {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
