@@ -10,10 +10,17 @@ use swarm_manager::config::{Config, LogFormat};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
+/// Each log entry allocates hundreds of objects that another thread frees. glibc's allocator takes a fifth of the CPU time for that.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Free pages return to the kernel after this time. With the default of a second, a burst of changes needs a tenth more memory.
+const PURGE_DELAY_MS: std::ffi::c_long = 10;
 /// The manager uses little CPU, but a leader that waits half a second for it loses leadership.
 const NICE: i32 = -10;
 
 fn main() -> ExitCode {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
     let config = match Config::from_args() {
         Ok(config) => config,
         Err(error) => {

@@ -28,9 +28,6 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-/// Enlarges glibc's per-thread allocation cache for the manager, unless the variable is already set. The default is 7 blocks per size, but
-/// one large log entry frees hundreds. With 256 writers this saves 14 % of the managers' CPU time and costs no idle memory.
-pub const MALLOC_TUNABLES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
 /// Pauses before a restart.
 const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// A run of this length resets the back-off.

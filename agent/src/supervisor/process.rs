@@ -1,7 +1,7 @@
 //! Spawns the manager process, or finds a running one through its lock file.
 
 use super::{
-    LogFile, MALLOC_TUNABLES, ManagerCommand,
+    LogFile, ManagerCommand,
     unit::{Unit, UnitError},
 };
 use nix::{
@@ -137,9 +137,6 @@ impl ManagerProcess {
             .env_remove("NOTIFY_SOCKET")
             .env_remove("WATCHDOG_USEC")
             .env_remove("WATCHDOG_PID");
-        if std::env::var_os(MALLOC_TUNABLES.0).is_none() {
-            process.env(MALLOC_TUNABLES.0, MALLOC_TUNABLES.1);
-        }
         let begin = move || -> io::Result<()> {
             nix::unistd::setsid()?;
             // The manager takes this lock when it starts. The lock is taken here already, so that another agent finds the process even if
