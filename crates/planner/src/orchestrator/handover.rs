@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     defaults::PROGRESS_DEADLINE,
-    predicates::{awaits_handover, ended_by_itself, is_desired, is_live, is_unschedulable, task_to_replace},
+    predicates::{awaits_handover, ended_by_itself, is_desired, is_draining, is_live, is_unschedulable, task_to_replace},
     scheduler::filters::PlacementRequest,
     slots::SlotKey,
 };
@@ -34,7 +34,15 @@ pub(crate) fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             }
             let tasks = pass.tasks(key);
             if let Some(old) = task_to_replace(&tasks, &task) {
-                if !is_ready_for_handover(pass, &task, old) || !try_reserve_downtime(pass, old) {
+                if !is_ready_for_handover(pass, &task, old) {
+                    continue;
+                }
+                if !try_reserve_downtime(pass, old) {
+                    // The two slots would wait for each other. The update creates another successor when the other slot runs again.
+                    if task.by_update && !is_draining(old) && blocks_down_slot(pass, &task) {
+                        pass.remove(key, &task);
+                        cancel_abandoned_handover(pass, key);
+                    }
                     continue;
                 }
                 pass.stop(key, old.id, true);
@@ -59,6 +67,17 @@ fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task
     if task.status.state >= TaskState::Ready || is_unschedulable(task) && pass.planning.swappable.contains(&task.id) {
         return true;
     }
+    fits_in_place_of(pass, task, old)
+}
+
+/// Whether `holder` occupies a place that would fit the unschedulable task of a slot that is deliberately down.
+fn blocks_down_slot(pass: &mut ServicePass<'_, '_>, holder: &Task) -> bool {
+    let unplaced = pass.planning.unplaced(pass.id);
+    unplaced.iter().any(|(key, task)| down_until(pass, *key).is_some() && fits_in_place_of(pass, task, holder))
+}
+
+/// Whether `task` is unschedulable, and fits on the node of `old` without `old`.
+fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
     let (Some(template), Some(node)) = (pass.planning.template(task.spec).filter(|_| is_unschedulable(task)), old.node_id) else {
         return false;
     };

@@ -289,9 +289,9 @@ fn inspect_slot(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service, set
     let ended_outdated = desired == 0 && tasks.last().is_some_and(|t| is_outdated(t));
     slot.outdated = desired > 1 || outdated > 0 || ended_outdated;
     slot.unstarted = outdated == desired && (outdated > 0 || ended_outdated);
-    // The successor from this update has failed and is not restarted. Another attempt would fail too.
+    // The successor from this update has failed and is not restarted. Another attempt would fail too. A removed one has not failed.
     let own = |task: &&Arc<Task>| is_current(task) && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started);
-    if let Some(failed) = tasks.last().filter(|t| slot.unstarted && !is_desired(t)).filter(own) {
+    if let Some(failed) = tasks.last().filter(|t| slot.unstarted && !is_desired(t) && t.desired_state < TaskState::Remove).filter(own) {
         slot.unstarted = false;
         slot.stuck = Some(early_exit_reason(failed));
     }

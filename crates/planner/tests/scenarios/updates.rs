@@ -550,3 +550,24 @@ fn time_without_a_leader_does_not_count_against_the_deadline() {
     world.settle_for(60);
     assert_eq!(world.update_status("web"), "completed: update completed");
 }
+
+#[test]
+fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
+    let mut world = World::with_nodes(5).service_with("web", 3, host_port(80)).settled();
+    assert_eq!(world.newest("web.3").node_id, Some(world.node_id("n3")));
+    world.update("web", configure(|config| config.parallelism = 0));
+    world.image("web", "image:2");
+    // Two successors take the free nodes. The third one needs the node of its predecessor, which therefore stops.
+    while !world.step().is_empty() {}
+    assert_eq!(world.running("web"), 2);
+    world.availability("n3", Availability::Pause);
+    world.update("web", configure(|config| config.parallelism = 1));
+    for _ in 0..30 {
+        world.run_agents();
+        world.step();
+        assert!(world.running("web") >= 2, "{}", world.tasks("web"));
+    }
+    assert_eq!((world.running("web"), updated(&world, "web")), (3, 3), "{}", world.tasks("web"));
+    world.settle_for(5);
+    assert_eq!(world.update_status("web"), "completed: update completed");
+}
