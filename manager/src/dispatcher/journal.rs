@@ -175,6 +175,7 @@ impl Journal {
                 for id in nodes {
                     self.nodes.insert(id, index);
                 }
+                // Removed nodes are dropped in bulk, which saves a lookup per changed task.
                 if self.nodes.len() > 2 * state.node_count() {
                     self.nodes.retain(|id, _| state.node(*id).is_some());
                 }

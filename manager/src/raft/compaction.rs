@@ -24,7 +24,8 @@ const FREED_BYTES_MIN: u64 = 1 << 20;
 const FREED_DIVISOR: u64 = 8;
 /// A snapshot writes at most this many tasks for each change since the last one.
 const TASKS_PER_CHANGE: u64 = 2;
-/// More changes between two checks are a burst. A snapshot would soon be outdated, and would keep the replaced objects in memory.
+/// This many changes between two checks count as a burst. A snapshot during a burst would soon be outdated, and would keep the replaced
+/// objects in memory.
 const BURST_CHANGES_MIN: u64 = 1000;
 /// A burst postpones a snapshot until the changes reach this multiple of their usual limit.
 const BURST_FACTOR: u64 = 6;

@@ -63,7 +63,7 @@ impl RaftNode {
             let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
             Ok::<_, OpenError>((snapshots, intact.map_err(|e| OpenError::Raft(e.to_string()))?))
         };
-        // With a large state, each takes a good part of the time to start.
+        // Both are slow with a large state, so they run concurrently.
         let (log, opened) = futures_util::future::join(opening_log, opening_snapshots).await;
         let mut log = log?;
         let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());

@@ -38,7 +38,8 @@ pub(crate) fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                     continue;
                 }
                 if !try_reserve_downtime(pass, old) {
-                    // The two slots would wait for each other. The update creates another successor when the other slot runs again.
+                    // A slot that is down may need this task's node, while this task waits for that slot to run. Removing the task
+                    // ends that deadlock. The update creates another successor later.
                     if task.by_update && !is_draining(old) && blocks_down_slot(pass, &task) {
                         pass.remove(key, &task);
                         cancel_abandoned_handover(pass, key);
@@ -70,7 +71,7 @@ fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task
     fits_in_place_of(pass, task, old)
 }
 
-/// Whether `holder` occupies a place that would fit the unschedulable task of a slot that is deliberately down.
+/// Whether a slot that is deliberately down has an unschedulable task that fits on the node of `holder` without `holder`.
 fn blocks_down_slot(pass: &mut ServicePass<'_, '_>, holder: &Task) -> bool {
     let unplaced = pass.planning.unplaced(pass.id);
     unplaced.iter().any(|(key, task)| down_until(pass, *key).is_some() && fits_in_place_of(pass, task, holder))
