@@ -2,7 +2,7 @@
 //!
 //! - `flush` only starts write-back on Linux (sled issue 1452). [`LogBackend::sync`] adds an `fdatasync`.
 //! - sled writes a page larger than a quarter of a segment to an unsynced blob file. A leaf holds up to about 20 values, so values are
-//!   [`chunks`] of 4 KiB. Blob files are synced too, in case one appears.
+//!   [`chunks`] of 16 KiB. Blob files are synced too, in case one appears.
 //! - sled reuses a segment once a later segment is full, and assumes that the later one is durable. So at most [`UNSYNCED_BYTES_MAX`] of
 //!   values change between two syncs, which stays below one segment including sled's overhead.
 //! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size [`journal`] instead.
@@ -37,8 +37,8 @@ const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 /// The cost of a change in sled's log besides its value: key, page header, and a share of an index node.
 const CHANGE_OVERHEAD_BYTES: usize = 64;
-/// sled's default is 1 GiB. The log caches recent entries itself. sled exceeds this by up to one page in each of its 256 shards.
-const PAGE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
+/// sled's default is 1 GiB. The log caches recent entries itself.
+const PAGE_CACHE_BYTES: u64 = 16 * 1024 * 1024;
 /// How long to wait for a database that is in use. sled's own threads, and a child process between
 /// `fork` and `exec`, hold the lock for some milliseconds after it was closed.
 const LOCK_WAIT: Duration = Duration::from_secs(1);

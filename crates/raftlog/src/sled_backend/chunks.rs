@@ -1,4 +1,4 @@
-//! Splits records into database rows of at most 4 KiB, and reassembles them.
+//! Splits records into database rows of at most 16 KiB, and reassembles them.
 //!
 //! A record exists once its first chunk does. That chunk is written last and deleted first. A crash therefore leaves either a complete
 //! record or orphaned chunks of an unacknowledged one.
@@ -7,9 +7,8 @@ use std::borrow::Cow;
 
 use crate::backend::{ByteBudget, StoredRecord};
 
-/// Largest value given to sled: 20 of them are far below a quarter of a segment, and their page is small in the cache.
-/// The reader accepts chunks of any size.
-const CHUNK_BYTES: usize = 4 * 1024;
+/// Largest value given to sled: 20 of them are far below a quarter of a segment.
+const CHUNK_BYTES: usize = 16 * 1024;
 /// Key of a chunk: index and chunk number, both big-endian so that keys sort in log order.
 const KEY_BYTES: usize = 8 + 4;
 /// The first chunk of a record starts with the record's length.
