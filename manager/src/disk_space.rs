@@ -88,7 +88,7 @@ pub struct DiskFull {
 #[derive(Debug, Clone)]
 pub struct DiskSpace {
     dir: Arc<Path>,
-    /// The expected size of the next snapshot.
+    /// The space that the next snapshot and its purge need.
     snapshot_bytes: Arc<AtomicU64>,
 }
 
@@ -99,7 +99,7 @@ impl DiskSpace {
         Self { dir: dir.into(), snapshot_bytes: Arc::default() }
     }
 
-    /// Sets the expected size of the next snapshot. Additions leave that much space free.
+    /// Sets the space that the next snapshot and the purge after it need. Additions leave that much space free.
     pub fn expect_snapshot(&self, bytes: u64) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
     }

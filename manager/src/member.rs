@@ -3,7 +3,10 @@
 //! The file is replaced atomically. An unfinished cluster creation restarts from scratch. An unfinished join or rebuild is retried under
 //! the same id.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -16,13 +19,19 @@ pub const FILE: &str = "member.json";
 /// The newest format of the state directory that this release reads.
 ///
 /// A release writes a higher `format` to the member file before it stores anything that the previous release cannot read. The previous
-/// release could not otherwise distinguish a new cipher or snapshot header from damage.
-const DIRECTORY_FORMAT: u32 = 1;
+/// release could not otherwise distinguish a new cipher or snapshot header from damage. Format 2 keeps large log entries outside sled.
+const DIRECTORY_FORMAT: u32 = 2;
 
-#[derive(Deserialize)]
-struct DirectoryFormat {
+#[derive(Serialize, Deserialize)]
+struct WithFormat<T> {
     /// Absent in format 1.
     format: Option<u32>,
+    #[serde(flatten)]
+    fields: T,
+}
+
+fn stored_format(dir: &Path) -> io::Result<u32> {
+    Ok(load::<WithFormat<IgnoredAny>>(&dir.join(FILE))?.and_then(|file| file.format).unwrap_or(1))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,19 +78,22 @@ impl MemberFile {
     /// Returns `None` before the first start, and [`io::ErrorKind::InvalidData`] for a malformed file. Returns
     /// [`io::ErrorKind::Unsupported`] for a directory of a newer format.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
-        let path = dir.join(FILE);
-        if let Some(DirectoryFormat { format: Some(format) }) = load(&path)?
-            && format > DIRECTORY_FORMAT
-        {
+        let format = stored_format(dir)?;
+        if format > DIRECTORY_FORMAT {
             let message = format!("a newer release wrote this state in format {format}: install that release again");
             return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
-        load(&path)
+        load(&dir.join(FILE))
     }
 
     /// Replaces the file durably.
     pub fn save(&self, dir: &Path) -> io::Result<()> {
-        save(dir, FILE, self)
+        save(dir, FILE, &WithFormat { format: Some(DIRECTORY_FORMAT), fields: self })
+    }
+
+    /// Saves the file if an earlier release wrote it. Must precede any other write to the directory.
+    pub fn raise_format(&self, dir: &Path) -> io::Result<()> {
+        if stored_format(dir)? < DIRECTORY_FORMAT { self.save(dir) } else { Ok(()) }
     }
 }
 

@@ -57,6 +57,7 @@ pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore
     let dir = &config.state_dir;
     let loaded = match MemberFile::load(dir) {
         Ok(Some(mut member)) if member.finished || member.rebuild.is_some() || founder.is_none() => {
+            member.raise_format(dir).context("could not write the member file")?;
             move_damaged_state(dir, &mut member)?;
             return Ok(member);
         }

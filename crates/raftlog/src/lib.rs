@@ -7,6 +7,7 @@
 //! <dir>/dek.json      data key; sealed with the key-encryption key when autolock is on
 //! <dir>/log/          sled: entries in chunks, vote, last purged and last committed log id
 //! <dir>/log/journal   the newest changes, until sled itself is synced
+//! <dir>/log/values/   large entries, of which sled has only the location
 //! <dir>/log.mark      a lower bound for the content of the database
 //! <dir>/snapshots/    one plain file per snapshot, encrypted in chunks
 //! ```

@@ -6,6 +6,7 @@
 //! - sled reuses a segment once a later segment is full, and assumes that the later one is durable. So at most [`UNSYNCED_BYTES_MAX`] of
 //!   values change between two syncs, which stays below one segment including sled's overhead.
 //! - Syncing sled's growing file is expensive. Small changes become durable in a fixed-size [`journal`] instead.
+//! - sled rewrites each value several times, and its file rarely shrinks. Large records are in the [`value_log`] instead.
 //! - Nothing is written after a failed sync. The next open drops the page cache, which may hold the lost writes.
 //! - Damaged pages make sled panic. The backend catches the panic and stops using the database.
 //! - Damage can also make sled silently open an earlier state. The [`mark`] detects that.
@@ -13,6 +14,7 @@
 mod chunks;
 mod journal;
 mod mark;
+mod value_log;
 
 use std::any::Any;
 use std::fs::File;
@@ -27,9 +29,10 @@ use std::time::{Duration, Instant};
 use crate::LogError;
 use crate::backend::{ByteBudget, LogBackend, MetaKey, PurgeStep, StoredRecord, StoredRecords};
 use crate::files;
-use chunks::{ReadStep, RecordReader, key};
+use chunks::{RecordReader, key};
 use journal::{Journal, Op};
 use mark::{Mark, MarkFile, fingerprint};
+use value_log::{Location, ValueLog};
 
 /// sled's unit of allocation and reuse. It cannot change for an existing database.
 const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
@@ -38,7 +41,7 @@ const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 /// The cost of a change in sled's log besides its value: key, page header, and a share of an index node.
 const CHANGE_OVERHEAD_BYTES: usize = 64;
 /// sled's default is 1 GiB. The log caches recent entries itself.
-const PAGE_CACHE_BYTES: u64 = 16 * 1024 * 1024;
+const PAGE_CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// How long to wait for a database that is in use. sled's own threads, and a child process between
 /// `fork` and `exec`, hold the lock for some milliseconds after it was closed.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
@@ -61,6 +64,7 @@ pub struct SledBackend {
     path: PathBuf,
     /// `None` only while dropping.
     database: Option<Database>,
+    value_log: ValueLog,
     unsynced_bytes: AtomicUsize,
     /// sled panicked: its locks and buffers are in an unknown state.
     broken: AtomicBool,
@@ -75,6 +79,8 @@ struct MarkState {
     pending: Mark,
     /// The next write of the mark must be durable.
     must_sync: bool,
+    /// No mark on the disk names an entry up to this index.
+    purged: Option<u64>,
 }
 
 struct Database {
@@ -109,9 +115,10 @@ impl SledBackend {
         let mut backend = SledBackend {
             path: path.to_path_buf(),
             database: None,
+            value_log: ValueLog::open(&path.join("values"))?,
             unsynced_bytes: AtomicUsize::new(0),
             broken: AtomicBool::new(false),
-            marker: Mutex::new(MarkState { pending: *marker.written(), file: marker, must_sync: false }),
+            marker: Mutex::new(MarkState { pending: *marker.written(), file: marker, must_sync: false, purged: None }),
             journal: Mutex::new(None),
         };
         let database = backend.open_with_retry()?;
@@ -186,7 +193,7 @@ impl SledBackend {
     /// Records in the mark that all writes so far are durable.
     fn raise_mark(&self) -> Result<(), LogError> {
         let mut marker = self.marker();
-        let MarkState { file, pending, must_sync } = &mut *marker;
+        let MarkState { file, pending, must_sync, .. } = &mut *marker;
         // Elections depend on the vote, so its mark is synced. That happens with the next sync, because a vote waits for this one. The mark
         // of entries may lose its last seconds.
         let has_vote = pending.without_committed() != file.written().without_committed();
@@ -262,6 +269,17 @@ impl SledBackend {
         if file.written().last.is_some_and(|(index, _)| is_deleted(index)) {
             let lowered = Mark { last: None, ..*file.written() };
             file.write(&lowered, true)?;
+        }
+        Ok(())
+    }
+
+    /// A power cut can restore an older mark, which may name an entry that the purge deletes.
+    fn sync_mark_for_purge(&self, upto: u64) -> Result<(), LogError> {
+        let mut marker = self.marker();
+        if marker.purged < Some(upto) {
+            let written = *marker.file.written();
+            marker.file.write(&written, true)?;
+            marker.purged = Some(upto);
         }
         Ok(())
     }
@@ -353,11 +371,10 @@ impl SledBackend {
         self.count_unsynced(value.len())
     }
 
-    fn remove(&self, action: &'static str, key: &[u8]) -> Result<usize, LogError> {
-        let removed = self.guard(action, || self.database().log.remove(key))?;
-        let bytes = removed.map_or(0, |value| value.len());
-        self.count_unsynced(bytes)?;
-        Ok(bytes)
+    fn remove(&self, action: &'static str, key: &[u8]) -> Result<sled::IVec, LogError> {
+        let removed = self.guard(action, || self.database().log.remove(key))?.unwrap_or_default();
+        self.count_unsynced(removed.len())?;
+        Ok(removed)
     }
 }
 
@@ -367,9 +384,10 @@ impl LogBackend for SledBackend {
     }
 
     fn append(&self, records: &[StoredRecord]) -> Result<(), LogError> {
-        for record in records {
-            self.store(record)?;
-            self.with_journal(|journal| journal.record_append(record));
+        for (record, replacement) in records.iter().zip(self.value_log.append(records)?) {
+            let stored = replacement.as_ref().unwrap_or(record);
+            self.store(stored)?;
+            self.with_journal(|journal| journal.record_append(stored));
             self.marker().pending.last = Some((record.index, fingerprint(record)));
         }
         Ok(())
@@ -384,6 +402,7 @@ impl LogBackend for SledBackend {
 
     fn purge(&self, upto: u64) -> Result<PurgeStep, LogError> {
         self.lower_mark(|index| index <= upto)?;
+        self.sync_mark_for_purge(upto)?;
         let keys = self.guard("purge", || {
             let range = ..=key(upto, u32::MAX);
             let oldest_first = self.database().log.range(range).keys();
@@ -393,7 +412,12 @@ impl LogBackend for SledBackend {
         let mut bytes = 0;
         let mut left = keys.len();
         for key in keys {
-            bytes += self.remove("purge", &key)?;
+            let row = self.remove("purge", &key)?;
+            bytes += row.len();
+            if let Some(location) = chunks::whole_record(&key, &row).and_then(Location::decode) {
+                self.value_log.purge(location)?;
+                bytes = bytes.saturating_add(usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
+            }
             left -= 1;
             if bytes >= UNSYNCED_BYTES_MAX && left > 0 {
                 step = PurgeStep::More;
@@ -410,15 +434,17 @@ impl LogBackend for SledBackend {
         let mut chunks = self.database().log.range(key(range.start, 0)..key(range.end, 0));
         while let Some((key, value)) = self.guard("read", || chunks.next().transpose())? {
             let (index, chunk_index) = self.parse_key("read", &key)?;
-            let step = reader.push_chunk(index, chunk_index, &value, &mut budget).map_err(|index| self.corrupt(index))?;
-            match step {
-                ReadStep::NeedsMore => {}
-                ReadStep::Complete(record) => found.records.push(record),
-                ReadStep::OverBudget => {
-                    found.more = true;
-                    break;
-                }
+            let Some(mut record) = reader.push_chunk(index, chunk_index, &value).map_err(|index| self.corrupt(index))? else { continue };
+            let location = Location::decode(&record.bytes);
+            let length_bytes = location.map_or(record.bytes.len(), |location| usize::try_from(location.length_bytes).unwrap_or(usize::MAX));
+            if !budget.try_spend(length_bytes) {
+                found.more = true;
+                break;
             }
+            if let Some(location) = location {
+                record.bytes = self.value_log.read(location)?.ok_or_else(|| self.corrupt(index))?;
+            }
+            found.records.push(record);
         }
         reader.finish().map_err(|index| self.corrupt(index))?;
         Ok(found)

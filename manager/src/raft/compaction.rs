@@ -29,6 +29,8 @@ const TASKS_PER_CHANGE: u64 = 2;
 const BURST_CHANGES_MIN: u64 = 1000;
 /// A burst postpones a snapshot until the changes reach this multiple of their usual limit.
 const BURST_FACTOR: u64 = 6;
+/// sled rewrites pages to delete entries, and reuses a segment only about five segments later. So its file grows during a purge.
+const PURGE_GROWTH_BYTES_MAX: u64 = 24 << 20;
 /// The usual size of a task in a snapshot, which is not compressed.
 const TASK_BYTES: u64 = 512;
 
@@ -71,7 +73,7 @@ impl Compaction {
         let Some(newest) = self.newest_bytes().await else { return Ok(()) };
         let (changes, tasks) = (self.changes_since_snapshot.load(Ordering::Relaxed), self.node.store().state().task_count() as u64);
         let next_bytes = newest + self.node.log_usage.bytes(snapshot..end) + changes.min(tasks) * TASK_BYTES;
-        self.node.disk_space.expect_snapshot(next_bytes);
+        self.node.disk_space.expect_snapshot(next_bytes + self.node.log_usage.bytes(0..end).min(PURGE_GROWTH_BYTES_MAX));
         let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();
         let kept_bytes = if is_low_on_space { 0 } else { self.tuning.bytes_for_slow_followers };
         let kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);

@@ -160,8 +160,12 @@ fn the_state_of_a_newer_release_is_not_damage() {
     let (path, before) = (config.state_dir.join(member::FILE), names(&config.state_dir));
     fs::write(&path, r#"{"raft_id":7,"finished":true,"added":1}"#).expect("writes");
     assert_eq!(ensure_member(&config, None, &certs(dir.path())).expect("ignores the field"), former);
+    assert!(
+        fs::read_to_string(&path).expect("reads").contains(r#""format":2"#),
+        "a release that knows only format 1 must refuse the state"
+    );
 
-    fs::write(&path, r#"{"format":2}"#).expect("writes");
+    fs::write(&path, r#"{"format":3}"#).expect("writes");
     let error = ensure_member(&config, None, &certs(dir.path())).expect_err("the format is newer");
     assert!(format!("{error:#}").contains("a newer release"), "{error:#}");
     assert_eq!(names(&config.state_dir), before);

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::backend::{ByteBudget, StoredRecord};
+use crate::backend::StoredRecord;
 
 /// Largest value given to sled: 20 of them are far below a quarter of a segment.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -39,6 +39,12 @@ pub(super) fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*index), u32::from_be_bytes(chunk_index)))
 }
 
+/// Returns the bytes of a record that has only this row.
+pub(super) fn whole_record<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+    let (length, bytes) = value.split_first_chunk::<LENGTH_BYTES>()?;
+    (parse_key(key)?.1 == 0 && u64::from_be_bytes(*length) == bytes.len() as u64).then_some(bytes)
+}
+
 /// Reassembles records from their chunks.
 #[derive(Default)]
 pub(super) struct RecordReader {
@@ -53,23 +59,13 @@ struct PartialRecord {
     next_chunk_index: u32,
 }
 
-pub(super) enum ReadStep {
-    NeedsMore,
-    Complete(StoredRecord),
-    /// The record that starts here exceeds the byte limit.
-    OverBudget,
-}
-
 impl RecordReader {
-    /// Adds the next chunk. The error is the index of an incomplete record.
-    pub(super) fn push_chunk(&mut self, index: u64, chunk_index: u32, value: &[u8], budget: &mut ByteBudget) -> Result<ReadStep, u64> {
+    /// Adds the next chunk, and returns the record that it completes. The error is the index of an incomplete record.
+    pub(super) fn push_chunk(&mut self, index: u64, chunk_index: u32, value: &[u8]) -> Result<Option<StoredRecord>, u64> {
         if chunk_index == 0 {
             self.finish()?;
             let (length, first) = value.split_first_chunk::<LENGTH_BYTES>().ok_or(index)?;
             let length_bytes = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| index)?;
-            if !budget.try_spend(length_bytes) {
-                return Ok(ReadStep::OverBudget);
-            }
             self.current = Some(PartialRecord { record: StoredRecord { index, bytes: first.to_vec() }, length_bytes, next_chunk_index: 1 });
         } else {
             match &mut self.current {
@@ -86,9 +82,9 @@ impl RecordReader {
         }
         let complete = |partial: &mut PartialRecord| partial.record.bytes.len() >= partial.length_bytes;
         match self.current.take_if(complete) {
-            Some(partial) if partial.record.bytes.len() == partial.length_bytes => Ok(ReadStep::Complete(partial.record)),
+            Some(partial) if partial.record.bytes.len() == partial.length_bytes => Ok(Some(partial.record)),
             Some(partial) => Err(partial.record.index),
-            None => Ok(ReadStep::NeedsMore),
+            None => Ok(None),
         }
     }
 
@@ -118,11 +114,10 @@ mod tests {
 
     fn read(rows: &[([u8; KEY_BYTES], Vec<u8>)]) -> Result<Vec<StoredRecord>, u64> {
         let mut reader = RecordReader::default();
-        let mut budget = ByteBudget::new(usize::MAX);
         let mut records = Vec::new();
         for (key, value) in rows {
             let (index, chunk_index) = parse_key(key).unwrap();
-            if let ReadStep::Complete(record) = reader.push_chunk(index, chunk_index, value, &mut budget)? {
+            if let Some(record) = reader.push_chunk(index, chunk_index, value)? {
                 records.push(record);
             }
         }

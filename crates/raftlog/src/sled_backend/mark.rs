@@ -95,7 +95,8 @@ impl MarkFile {
             newest = newest.into_iter().chain(decode(&bytes)).max_by_key(|(sequence, _)| *sequence);
         }
         let (sequence, written) = newest.ok_or_else(|| damaged(path, "no slot is intact"))?;
-        Ok(MarkFile { file, path: path.to_path_buf(), sequence, written, synced: true })
+        // The previous process may have left its last mark in the page cache.
+        Ok(MarkFile { file, path: path.to_path_buf(), sequence, written, synced: false })
     }
 
     pub(super) fn written(&self) -> &Mark {

@@ -45,6 +45,25 @@ async fn an_altered_entry_is_reported() {
 }
 
 #[tokio::test]
+async fn a_damaged_file_of_large_entries_is_reported() {
+    let damages: [fn(&Path, Vec<u8>); 3] = [
+        |file, _| std::fs::remove_file(file).unwrap(),
+        |file, bytes| std::fs::write(file, &bytes[..bytes.len() - 1]).unwrap(),
+        |file, bytes| std::fs::write(file, [&bytes[1..], &bytes[..1]].concat()).unwrap(),
+    ];
+    for damage in damages {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = open(dir.path()).await;
+        append(&mut log, vec![small(1, 0), entry(1, 1, vec![7; 100_000]), small(1, 2)]).await;
+        close(log).await;
+        let file = dir.path().join("log/values/1");
+        damage(&file, std::fs::read(&file).unwrap());
+        let error = open_error(dir.path()).await;
+        assert!(matches!(error, LogError::Corrupt { index: 1, .. }) && error.needs_rebuild(), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn swapped_entries_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     log_of_ten(dir.path()).await;

@@ -3,7 +3,7 @@
 use crate::common::*;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{RaftLogReader, Vote};
-use swarm_raftlog::{LogError, LogStatus};
+use swarm_raftlog::{LogBackend, LogError, LogStatus, PurgeStep, SledBackend, StoredRecord};
 
 #[tokio::test]
 async fn all_records_survive_reopening() {
@@ -187,4 +187,56 @@ async fn a_log_cannot_be_opened_twice() {
     assert!(matches!(error, LogError::InUse { .. }), "{error}");
     close(log).await;
     open(dir.path()).await;
+}
+
+#[tokio::test]
+async fn a_purge_of_large_entries_only_frees_disk_space() {
+    const ENTRY_BYTES: u64 = 1_000_000;
+    let dir = tempfile::tempdir().unwrap();
+    let used_entries = || {
+        let files = ["log", "log/values"].into_iter().filter_map(|name| std::fs::read_dir(dir.path().join(name)).ok()).flatten();
+        files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() / ENTRY_BYTES
+    };
+    let large = |term, index| entry(term, index, vec![(term + index) as u8; ENTRY_BYTES as usize]);
+    let mut log = open(dir.path()).await;
+    for index in 0..30 {
+        append(&mut log, vec![large(1, index)]).await;
+    }
+    assert!(used_entries() <= 32, "{}", used_entries());
+
+    // The new entries come after the truncated ones in the files, and a restart begins another file.
+    log.truncate(log_id(1, 20)).await.unwrap();
+    let mut log = reopen(log, dir.path()).await;
+    append(&mut log, (20..24).map(|index| large(2, index)).collect()).await;
+    log.purge(log_id(2, 21)).await.unwrap();
+    close(log).await;
+    // The writer deletes in the background, so this completes its work.
+    let backend = SledBackend::open(&dir.path().join("log")).unwrap();
+    while backend.purge(21).unwrap() == PurgeStep::More {}
+    drop(backend);
+    assert!(used_entries() <= 10, "{}", used_entries());
+    assert_eq!(read_all(&mut open(dir.path()).await).await, [large(2, 22), large(2, 23)]);
+}
+
+#[test]
+fn a_purge_of_the_last_large_record_frees_its_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let large = |index| StoredRecord { index, bytes: vec![index as u8; 100_000] };
+    let backend = SledBackend::open(&dir.path().join("log")).unwrap();
+    for index in 0..2 {
+        backend.append(&[large(index)]).unwrap();
+        assert_eq!(backend.read(index..9, 0).unwrap().records, [large(index)]);
+        while backend.purge(index).unwrap() == PurgeStep::More {}
+        let files = std::fs::read_dir(dir.path().join("log/values")).unwrap();
+        assert_eq!(files.map(|file| file.unwrap().metadata().unwrap().len()).collect::<Vec<_>>(), [0]);
+    }
+}
+
+#[test]
+fn a_record_of_any_length_is_never_taken_for_a_location() {
+    let dir = tempfile::tempdir().unwrap();
+    let records: Vec<_> = (0..64).map(|index| StoredRecord { index, bytes: vec![1; index as usize] }).collect();
+    let backend = SledBackend::open(&dir.path().join("log")).unwrap();
+    backend.append(&records).unwrap();
+    assert_eq!(backend.read(0..64, usize::MAX).unwrap().records, records);
 }

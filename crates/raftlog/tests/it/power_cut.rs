@@ -1,6 +1,8 @@
 //! Emulates power cuts: shuts down an ext4 file system without flushing its journal, which discards unsynced data. Skipped without root and
 //! a loop device.
 
+use swarm_raftlog::{LogBackend, MetaKey, PurgeStep, SledBackend, StoredRecord};
+
 use crate::common::disk::Disk;
 use crate::common::workload::{SizeMix, SplitMix64, Workload};
 
@@ -18,6 +20,31 @@ fn acknowledged_writes_survive_a_power_cut() {
 #[test]
 fn acknowledged_megabytes_survive_a_power_cut() {
     on_a_disk(|disk| async move { write_and_cut(&disk, SizeMix::Megabytes, CUTS_OF_MEGABYTES, 30).await });
+}
+
+#[test]
+fn a_power_cut_after_a_purge_is_not_reported_as_damage() {
+    on_a_disk(async |disk| {
+        disk.mount();
+        let path = disk.mount_point().join("log");
+        let large = |index| StoredRecord { index, bytes: vec![7; 1 << 20] };
+        let backend = SledBackend::open(&path).unwrap();
+        // The sync after a vote also syncs the mark, which then names entry 0.
+        backend.put_meta(MetaKey::Vote, b"vote").unwrap();
+        backend.sync().unwrap();
+        for index in 0..12 {
+            backend.append(&[large(index)]).unwrap();
+            backend.sync().unwrap();
+        }
+        while backend.purge(9).unwrap() == PurgeStep::More {}
+        std::fs::File::open(path.join("values")).unwrap().sync_all().unwrap();
+        disk.cut_power();
+        drop(backend);
+        disk.unmount();
+        disk.mount();
+        assert!(SledBackend::open(&path).unwrap().read(10..12, usize::MAX).unwrap().records == [large(10), large(11)]);
+        disk.unmount();
+    });
 }
 
 fn on_a_disk<F: Future<Output = ()>>(test: impl FnOnce(Disk) -> F + Send + 'static) {
