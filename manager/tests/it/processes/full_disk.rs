@@ -172,22 +172,17 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
         let mut world = World::start_in(managers, &[], |_, n| mount.join(format!("m{n}"))).await;
         for round in 0..3 {
             let mut written = Vec::new();
-            // Small configs fill the space that the large ones leave.
-            for bytes in [1_000_000 - 1, 1000] {
-                loop {
-                    let name = format!("r{round}-{:05}", written.len());
-                    // The leader hands over when its disk gets full, and the outcome of a write is unknown then.
-                    let is_stored =
-                        until("a write is stored or refused", || match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
-                            (201 | 409, _) => Some(true),
-                            (_, response) => response["message"].as_str()?.contains(REASON).then_some(false),
-                        });
-                    written.push(name);
-                    if !is_stored {
-                        break;
-                    }
-                }
-            }
+            let mut write = |bytes: usize| {
+                let name = format!("r{round}-{:05}", written.len());
+                written.push(name.clone());
+                // The leader hands over when its disk gets full, and the outcome of a write is unknown then.
+                until("a write is stored or refused", || match world.managers[0].try_write(&name, &vec![b'a'; bytes])? {
+                    (201 | 409, _) => Some(true),
+                    (_, response) => response["message"].as_str()?.contains(REASON).then_some(false),
+                })
+            };
+            // Smaller configs fill the space that the larger ones leave. A snapshot may free space meanwhile, and then the largest come again.
+            while [1_000_000 - 1, 100_000, 10_000, 1000].into_iter().any(|bytes| (0..20).all(|_| write(bytes))) {}
             println!("round {round}: {} configs fill the disk", written.len());
             if round == 1 {
                 world.managers.iter_mut().for_each(Manager::kill);
