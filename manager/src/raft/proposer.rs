@@ -34,6 +34,8 @@ const BATCHES_WAITING_MAX: usize = 4096;
 const CERTAIN_LOSS_VOTERS_MAX: usize = 4;
 /// One entry is being synced while the next one fills.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+/// An entry waits for this share of the recent concurrent callers. The others keep the CPU busy while the disk syncs.
+const EXPECTED_PERCENT: usize = 75;
 /// An entry never waits for fewer changes, because the shortest timer would cost a few writers more than it saves.
 const EXPECTED_MIN: usize = 6;
 /// Larger entries save little more.
@@ -50,6 +52,8 @@ struct QueuedBatch {
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<QueuedBatch>,
+    /// Each caller holds a weak reference until it has its result.
+    callers: Arc<()>,
 }
 
 impl Proposer {
@@ -57,8 +61,10 @@ impl Proposer {
     #[must_use]
     pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>) -> Self {
         let (queue, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
-        loops.spawn("proposer", run(raft, disk_space, pipeline, waiting));
-        Self { queue }
+        let callers = Arc::new(());
+        let collector = BatchCollector { queue: waiting, left_over: None, callers: Arc::clone(&callers), callers_peak: 0 };
+        loops.spawn("proposer", run(raft, disk_space, pipeline, collector));
+        Self { queue, callers }
     }
 
     /// Replicates the batch and returns once it is applied. The caller sets the timeout.
@@ -66,6 +72,7 @@ impl Proposer {
         let (result_tx, result_rx) = oneshot::channel();
         let closed = || ProposeError::Closed("the proposer stopped".into());
         let batch = EncodedBatch::new(batch)?;
+        let _caller = Arc::downgrade(&self.callers);
         self.queue.send(QueuedBatch { batch, result_tx }).await.map_err(|_| closed())?;
         result_rx.await.map_err(|_| closed())?
     }
@@ -79,51 +86,45 @@ struct BatchCollector {
     queue: mpsc::Receiver<QueuedBatch>,
     /// Did not fit into the previous entry.
     left_over: Option<QueuedBatch>,
-    /// An entry waits until it has this many changes. The number grows while entries overlap, and falls below the actual
-    /// size when a wait times out.
-    expected: usize,
+    callers: Arc<()>,
+    /// The most concurrent callers since the previous entry was collected.
+    callers_peak: usize,
 }
 
 impl BatchCollector {
     /// Returns at least one batch, or `None` when all proposers are dropped.
-    async fn collect(&mut self, is_entry_in_flight: impl FnOnce() -> bool) -> Option<Vec<QueuedBatch>> {
+    async fn collect(&mut self) -> Option<Vec<QueuedBatch>> {
         let mut next = match self.left_over.take() {
             Some(first) => Some(first),
             None => Some(self.queue.recv().await?),
         };
-        let overlaps = is_entry_in_flight();
-        let deadline = Instant::now() + WAIT_PER_CHANGE * self.expected as u32;
+        let started_at = Instant::now();
         let (mut batches, mut changes, mut bytes) = (Vec::new(), 0, 0);
         while let Some(queued) = next {
             (changes, bytes) = (changes + queued.batch.change_count(), bytes + queued.batch.byte_count());
             let is_full = batches.len() == BATCHES_PER_ENTRY_MAX || changes > CHANGES_PER_ENTRY_MAX || bytes > BYTES_PER_ENTRY_MAX;
             if is_full && !batches.is_empty() {
                 self.left_over = Some(queued);
-                return Some(batches);
+                break;
             }
             batches.push(queued);
             next = self.queue.try_recv().ok();
-            if next.is_none() && self.expected >= EXPECTED_MIN && changes < self.expected {
-                next = timeout_at(deadline, self.queue.recv()).await.ok().flatten();
-                if next.is_none() {
-                    self.expected = batches.len() * 7 / 8;
-                    return Some(batches);
-                }
+            self.callers_peak = self.callers_peak.max(Arc::weak_count(&self.callers));
+            let expected = (self.callers_peak * EXPECTED_PERCENT / 100).min(EXPECTED_MAX);
+            if next.is_none() && expected >= EXPECTED_MIN && changes < expected {
+                next = timeout_at(started_at + WAIT_PER_CHANGE * expected as u32, self.queue.recv()).await.ok().flatten();
             }
         }
-        if overlaps {
-            self.expected = (batches.len() + 1 + batches.len() / 8).min(EXPECTED_MAX);
-        }
+        self.callers_peak = Arc::weak_count(&self.callers);
         Some(batches)
     }
 }
 
-async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, queue: mpsc::Receiver<QueuedBatch>) {
+async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut collector: BatchCollector) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
-    let mut collector = BatchCollector { queue, left_over: None, expected: 0 };
     loop {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
-        let Some(mut batches) = collector.collect(|| in_flight.available_permits() == 0).await else { return };
+        let Some(mut batches) = collector.collect().await else { return };
         // The batch of a caller that gave up must not be stored.
         batches.retain(|queued| !queued.result_tx.is_closed());
         let bytes: usize = batches.iter().map(|queued| queued.batch.byte_count()).sum();
@@ -151,7 +152,6 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, queue: 
                         matches!(result, Ok(Err(ClientWriteError::ForwardToLeader(_)))) && pipeline.truncation_count() != truncations;
                     let result =
                         if is_overwritten && voters(&raft) > CERTAIN_LOSS_VOTERS_MAX { Err(ProposeError::Unconfirmed) } else { result };
-                    // The next write of a sequential caller must not find this entry in flight.
                     drop(permit);
                     send_results(senders, result);
                 });
@@ -219,51 +219,60 @@ mod tests {
         QueuedBatch { batch, result_tx: oneshot::channel().0 }
     }
 
-    /// Queues the batches. Returns how many the entry takes, and how long it waits.
+    /// Queues the batches while `others` writers wait for an earlier entry. Returns how many the entry takes, and how long it waits.
     async fn collect(
         collector: &mut BatchCollector,
         queue: &mpsc::Sender<QueuedBatch>,
         sizes: &[usize],
-        overlaps: bool,
+        others: usize,
     ) -> (usize, Duration) {
+        let _callers = vec![Arc::downgrade(&collector.callers); sizes.len() + others];
         sizes.iter().for_each(|changes| assert!(queue.try_send(queued(*changes)).is_ok()));
         let started_at = Instant::now();
-        (collector.collect(|| overlaps).await.expect("the queue is open").len(), started_at.elapsed())
+        (collector.collect().await.expect("the queue is open").len(), started_at.elapsed())
     }
 
     fn collector() -> (BatchCollector, mpsc::Sender<QueuedBatch>) {
         let (queue_tx, queue) = mpsc::channel(BATCHES_WAITING_MAX);
-        (BatchCollector { queue, left_over: None, expected: 0 }, queue_tx)
+        (BatchCollector { queue, left_over: None, callers: Arc::default(), callers_peak: 0 }, queue_tx)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_few_writers_never_wait() {
         let (mut collector, queue) = collector();
-        for (writers, overlaps) in [(1, false), (100, false), (1, true), (4, true)].into_iter().flat_map(|case| [case; 50]) {
-            assert_eq!(collect(&mut collector, &queue, &vec![1; writers], overlaps).await, (writers, Duration::ZERO));
+        for (writers, others) in [(1, 0), (1, 6), (4, 3)].into_iter().flat_map(|case| [case; 50]) {
+            assert_eq!(collect(&mut collector, &queue, &vec![1; writers], others).await, (writers, Duration::ZERO));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_never_waits_for_more_writers_than_there_are() {
+        let (mut collector, queue) = collector();
+        for _ in 0..50 {
+            assert_eq!(collect(&mut collector, &queue, &[1; 28], 4).await, (28, Duration::ZERO));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn after_many_writers_an_entry_waits_for_more_but_only_once() {
         let (mut collector, queue) = collector();
-        collect(&mut collector, &queue, &[1; EXPECTED_MAX], true).await;
-        assert_eq!(collect(&mut collector, &queue, &[1000], false).await, (1, Duration::ZERO), "a plan is large enough");
+        collect(&mut collector, &queue, &[1; 300], 0).await;
+        assert_eq!(collect(&mut collector, &queue, &[1000], 300).await, (1, Duration::ZERO), "a plan is large enough");
         let late_write = async {
             tokio::time::sleep(Duration::from_millis(5)).await;
             assert!(queue.try_send(queued(1)).is_ok());
         };
-        let ((count, waited), ()) = tokio::join!(collect(&mut collector, &queue, &[1], false), late_write);
+        let ((count, waited), ()) = tokio::join!(collect(&mut collector, &queue, &[1], 0), late_write);
         assert!(count == 2 && waited <= Duration::from_millis(41), "{count} after {waited:?}");
-        assert_eq!(collect(&mut collector, &queue, &[1], false).await, (1, Duration::ZERO));
+        assert_eq!(collect(&mut collector, &queue, &[1], 0).await, (1, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_that_does_not_fit_starts_the_next_entry() {
         let (mut collector, queue) = collector();
-        assert_eq!(collect(&mut collector, &queue, &[1, CHANGES_PER_ENTRY_MAX + 1, 1], false).await.0, 1);
+        assert_eq!(collect(&mut collector, &queue, &[1, CHANGES_PER_ENTRY_MAX + 1, 1], 0).await.0, 1);
         for _ in 0..2 {
-            assert_eq!(collect(&mut collector, &queue, &[], false).await.0, 1);
+            assert_eq!(collect(&mut collector, &queue, &[], 0).await.0, 1);
         }
     }
 }
