@@ -236,7 +236,11 @@ async fn exchange(
     timeout(time_limit, round_trip).await.map_err(timed_out)?
 }
 
-pub(crate) async fn collect(endpoint: &Endpoint, response: Response<Incoming>, bytes_max: usize) -> Result<BufferedResponse, BackendError> {
+pub(crate) async fn collect(
+    endpoint: &Endpoint,
+    response: Response<impl Body<Error = hyper::Error>>,
+    bytes_max: usize,
+) -> Result<BufferedResponse, BackendError> {
     let (head, body) = response.into_parts();
     match Limited::new(body, bytes_max).collect().await {
         Ok(body) => Ok(BufferedResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),

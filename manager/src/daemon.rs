@@ -199,7 +199,7 @@ async fn start(
     let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, identity.node_id, events.clone(), logs.clone());
     let clock = raft.clone();
     let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
-    let docker_api = api::router(context);
+    let docker_api = api::router(context.clone());
     let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: raft.raft_id };
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },
@@ -232,7 +232,8 @@ async fn start(
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
     let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
-    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id)).merge(docker_api);
+    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id));
+    let local = local.merge(api::batch_router(context)).merge(docker_api);
     let local = loops.spawn("private socket", control::serve(socket, local));
     let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();

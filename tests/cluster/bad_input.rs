@@ -91,6 +91,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("nodes and the swarm", specs::bad_node_and_swarm_specs_are_refused),
                 ("version conflicts", updates::a_stale_version_is_refused),
                 ("concurrent updates", updates::of_two_updates_at_once_one_wins),
+                ("concurrent creations", updates::of_many_creations_at_once_one_per_name_wins),
                 ("renames and duplicates", updates::names_are_immutable_and_unique),
                 ("unknown flags", unsupported::unknown_flags_are_named),
                 ("unsupported fields", unsupported::unsupported_fields_are_named),

@@ -68,6 +68,7 @@ impl EngineInfo {
 
     pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
         let version = HeaderValue::try_from(self.newest.to_string()).expect("digits and a dot are a header value");
+        headers.reserve(2 + self.ping.len());
         headers.entry(API_VERSION).or_insert(version);
         headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
         for (name, value) in self.ping.iter().filter(|(name, _)| *name != BUILDER_VERSION) {

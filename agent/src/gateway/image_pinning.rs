@@ -76,8 +76,8 @@ impl Gateway {
     /// Uses the credentials in the headers of the client's request.
     pub(super) async fn is_in_registry(&self, name: &ImageName, headers: &HeaderMap) -> bool {
         let mut lookup = Request::get(format!("/distribution/{name}/json")).header(header::HOST, "docker");
-        if let Some(auth) = headers.get("x-registry-auth") {
-            lookup = lookup.header("x-registry-auth", auth);
+        if let Some(auth) = headers.get(swarm_protocol::headers::REGISTRY_AUTH) {
+            lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);
         }
         let lookup = backend::send(self.engine.endpoint(), lookup.body(Full::<Bytes>::default()).expect("the parts are valid")).await;
         lookup.is_ok_and(|response| response.status().is_success())

@@ -3,12 +3,13 @@
 //! The manager never receives a write twice: hyper-util retries a request only if the connection closed before any of it was sent.
 //! This module also retries a read once if its connection breaks later.
 
+use super::reply::Body;
 use crate::backend::{self, BackendError, Endpoint};
 use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::{Method, Request, Response, Uri};
-use http_body_util::Empty;
-use hyper::body::{Body as _, Incoming};
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Body as _;
 use hyper_util::{
     client::legacy::Client,
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -30,7 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub(super) struct ManagerClient {
     endpoint: Endpoint,
-    client: Client<UnixConnector, Incoming>,
+    client: Client<UnixConnector, Body>,
 }
 
 impl ManagerClient {
@@ -48,7 +49,7 @@ impl ManagerClient {
     }
 
     /// Sends a request that is not an upgrade. Dropping the future or an unfinished response closes the connection.
-    pub(super) async fn send(&self, request: Request<Incoming>) -> Result<Response<Incoming>, BackendError> {
+    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BackendError> {
         let (mut head, body) = request.into_parts();
         let is_read = matches!(head.method, Method::GET | Method::HEAD) && body.is_end_stream();
         let retry = is_read.then(|| head.clone());
@@ -56,7 +57,7 @@ impl ManagerClient {
         let mut uri = Uri::from_static("http://manager/").into_parts();
         uri.path_and_query = head.uri.into_parts().path_and_query;
         head.uri = Uri::from_parts(uri).expect("a routed request has a path");
-        match (self.client.request(Request::from_parts(head, body)).await, retry) {
+        let response = match (self.client.request(Request::from_parts(head, body)).await, retry) {
             (Ok(response), _) => Ok(response),
             (Err(error), _) if error.is_connect() => {
                 Err(BackendError::Connect { endpoint: self.endpoint.clone(), source: io::Error::other(error) })
@@ -66,7 +67,8 @@ impl ManagerClient {
                 tracing::debug!(uri = %head.uri, %error, "a pooled connection broke; retrying the read on a new one");
                 backend::send(&self.endpoint, Request::from_parts(head, Empty::<Bytes>::new())).await
             }
-        }
+        };
+        Ok(response?.map(|body| body.boxed_unsync()))
     }
 }
 

@@ -4,7 +4,7 @@
 //! `/info` the gateway merges the responses of both backends. On a manager, `remote` passes requests for the containers of other nodes on.
 //!
 //! Invariants:
-//! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes, up to a limit.
+//! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes or batches, up to a limit.
 //! - Each request to dockerd uses a new connection. A connection to the manager is reused only after a complete response.
 //! - Every response has the headers that Docker clients evaluate.
 
@@ -48,6 +48,7 @@ mod task_containers;
 mod tls;
 pub mod version;
 mod volume_placeholder;
+mod write_batcher;
 
 pub use engine::{Engine, EngineInfo};
 pub use listen::{BindError, Listener};
@@ -77,12 +78,14 @@ use swarm_protocol::{ManagerPhase, headers};
 use target::{BackendUri, Target};
 use tokio_util::task::TaskTracker;
 use version::NEWEST;
+use write_batcher::WriteBatcher;
 
 #[derive(Clone)]
 pub struct Gateway {
     engine: Arc<Engine>,
     membership: Arc<dyn Membership>,
     manager: ManagerClient,
+    write_batcher: WriteBatcher,
     nodes: NodeClient,
     scope: Scope,
     /// Names the client of the connection in events.
@@ -113,6 +116,7 @@ enum Scope {
 }
 
 impl Gateway {
+    /// Requires a tokio runtime.
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf) -> Self {
         let manager = ManagerClient::new(manager_socket);
@@ -120,6 +124,7 @@ impl Gateway {
         Self {
             engine,
             membership,
+            write_batcher: WriteBatcher::start(manager.clone()),
             manager,
             nodes,
             scope: Scope::Host,
@@ -153,11 +158,11 @@ impl Gateway {
     }
 
     pub(crate) async fn handle(&self, request: Request<Incoming>) -> Response<Body> {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let (method, uri) = (request.method().clone(), request.uri().clone());
         let mut response = match self.dispatch(request).await {
             Ok(response) => response,
             Err(failure) => {
-                tracing::debug!(%method, path, status = failure.status.as_u16(), error = failure.message, "a request failed");
+                tracing::debug!(%method, path = uri.path(), status = failure.status.as_u16(), error = failure.message, "a request failed");
                 reply::error(failure.status, &failure.message)
             }
         };
@@ -172,10 +177,18 @@ impl Gateway {
             Ok(target) => target,
             // Only these requests wait for a probe, so that cluster requests work while the engine hangs.
             Err(_) => {
-                let engine = self.engine.info().await.unwrap_or_else(|_| self.engine.last_info());
+                let engine = Box::pin(self.engine.info()).await.unwrap_or_else(|_| self.engine.last_info());
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };
+        // The future of all other routes is large, and hyper moves it several times for each request.
+        if self.scope == Scope::Host && route(request.method(), &target.path) == Route::Manager {
+            return self.forward_to_manager(request, &target).await;
+        }
+        Box::pin(self.serve_in_scope(request, target)).await
+    }
+
+    async fn serve_in_scope(&self, request: Request<Incoming>, target: Target) -> Result<Response<Body>, ApiError> {
         let call =
             ContainerCall::of(request.method(), &target.path).filter(|call| self.scope != Scope::Host || !call.is_for_cluster_socket);
         let names_container = call.is_some() || split_exec_path(&target.path).is_some();
@@ -224,14 +237,14 @@ impl Gateway {
         if matches!(view.manager, ManagerView::None | ManagerView::Locked) {
             return Err(status::no_manager(&view));
         }
-        if view.manager == ManagerView::NotReady && !self.is_manager_ready_now().await {
+        if view.manager == ManagerView::NotReady && !Box::pin(self.is_manager_ready_now()).await {
             return Err(status::no_manager(&view));
         }
         let version = target.version.unwrap_or(NEWEST).to_string();
         let version = HeaderValue::try_from(version).expect("digits and a dot are a header value");
         request.headers_mut().insert(headers::API_VERSION, version);
         let uri = target.manager_uri()?;
-        let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
+        let forwarded = proxy::forward_pooled((self.manager.endpoint(), &self.write_batcher), request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| self.manager_failure(&error))?;
         engine::remove_server_headers(response.headers_mut());
         Ok(response)

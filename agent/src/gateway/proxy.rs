@@ -1,10 +1,10 @@
 //! Forwards a request to a backend, including protocol upgrades.
 
 use super::{
-    manager_client::ManagerClient,
     reply::{self, Body},
     route::is_raw_stream,
     target::BackendUri,
+    write_batcher::WriteBatcher,
 };
 use crate::backend::{self, BackendError, ByteStream, Endpoint};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -82,18 +82,18 @@ pub(super) async fn forward_on(
 
 /// Like [`forward`], but uses a pooled connection unless the request is an upgrade.
 pub(super) async fn forward_pooled(
-    manager_client: &ManagerClient,
+    (endpoint, batcher): (&Endpoint, &WriteBatcher),
     mut request: Request<Incoming>,
     uri: BackendUri,
     upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
     if wants_upgrade(request.headers()) || request.method() == Method::CONNECT {
-        return forward(manager_client.endpoint(), request, uri, upgrades).await;
+        return Box::pin(forward(endpoint, request, uri, upgrades)).await;
     }
     prepare_request(&mut request, uri, false);
-    let mut response = manager_client.send(request).await?;
+    let mut response = batcher.send(request).await?;
     strip_hop_by_hop(response.headers_mut(), false);
-    Ok(response.map(|body| body.boxed_unsync()))
+    Ok(response)
 }
 
 fn prepare_request(request: &mut Request<Incoming>, uri: BackendUri, is_upgrade: bool) {

@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::{io::StreamReader, sync::CancellationToken};
 
 const READ_BYTES_MAX: u64 = 64 << 10;
+const USUAL_HEAD_BYTES: usize = 256;
 /// A client that has disconnected looks like one that has only stopped sending. Its request is cancelled after this time.
 const HALF_CLOSE_GRACE: Duration = Duration::from_secs(20);
 
@@ -104,7 +105,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         }
         let bytes = match self.expected {
             MessagePart::Head => return self.read_head().await,
-            MessagePart::ChunkSize | MessagePart::Trailer => self.read_line(REQUEST_HEAD_BYTES_MAX).await?,
+            MessagePart::ChunkSize | MessagePart::Trailer => self.read_line().await?,
             MessagePart::Body(rest) | MessagePart::Chunk(rest) => self.read_some(rest).await?,
             MessagePart::Unparsed => self.read_some(READ_BYTES_MAX).await?,
         };
@@ -113,7 +114,7 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
     }
 
     async fn read_head(&mut self) -> io::Result<Vec<u8>> {
-        let mut head = self.read_line(REQUEST_HEAD_BYTES_MAX).await?;
+        let mut head = self.read_line().await?;
         if head.is_empty() && self.responses_rx.borrow().count < self.request_count {
             self.closing.cancel();
             tokio::time::sleep(HALF_CLOSE_GRACE).await;
@@ -123,23 +124,27 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         }
         // An early return leaves the error response to hyper.
         self.expected = MessagePart::Unparsed;
-        let words: Vec<Vec<u8>> = head.splitn(3, |byte| *byte == b' ').map(<[u8]>::to_vec).collect();
-        let [method, target, version] = words.as_slice() else { return Ok(head) };
         let fields_start = head.len();
+        if head.splitn(3, |byte| *byte == b' ').count() < 3 {
+            return Ok(head);
+        }
         loop {
-            let line = self.read_line(REQUEST_HEAD_BYTES_MAX - head.len()).await?;
-            if line.is_empty() {
+            let line_start = head.len();
+            if self.append_line(&mut head).await? == 0 {
                 return Ok(head);
             }
-            // Only this module sets the header. A proxy in front of the socket would not check it.
-            if header_value(&line, headers::LONG_QUERY).is_none() {
-                head.extend_from_slice(&line);
-            }
-            if is_empty_line(&line) {
+            if is_empty_line(&head[line_start..]) {
                 break;
             }
+            // Only this module sets the header. A proxy in front of the socket would not check it.
+            if header_value(&head[line_start..], headers::LONG_QUERY).is_some() {
+                head.truncate(line_start);
+            }
         }
-        let (target, fields) = (encode_target(target), &head[fields_start..]);
+        let (request_line, fields) = head.split_at(fields_start);
+        let mut words = request_line.splitn(3, |byte| *byte == b' ');
+        let [method, target, version] = [(); 3].map(|()| words.next().expect("the line has three words"));
+        let target = encode_target(target);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let has_upgrade = header_value(fields, "upgrade").is_some();
         let method: &[u8] = if method == b"POST" && !has_upgrade && is_raw_stream(path) { b"CONNECT" } else { method };
@@ -153,10 +158,15 @@ impl<R: AsyncRead + Unpin> RequestReader<R> {
         Ok([method, b" ", target.as_bytes(), b" ", version, query_field.as_bytes(), fields].concat())
     }
 
-    async fn read_line(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let mut line = Vec::new();
-        (&mut self.input).take(bytes_max as u64).read_until(b'\n', &mut line).await?;
+    async fn read_line(&mut self) -> io::Result<Vec<u8>> {
+        let mut line = Vec::with_capacity(USUAL_HEAD_BYTES);
+        self.append_line(&mut line).await?;
         Ok(line)
+    }
+
+    /// Returns the length of the line, which ends early when `bytes` reaches the limit of a head.
+    async fn append_line(&mut self, bytes: &mut Vec<u8>) -> io::Result<usize> {
+        (&mut self.input).take((REQUEST_HEAD_BYTES_MAX - bytes.len()) as u64).read_until(b'\n', bytes).await
     }
 
     async fn read_some(&mut self, bytes_max: u64) -> io::Result<Vec<u8>> {

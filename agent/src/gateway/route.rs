@@ -84,7 +84,8 @@ fn is_network(path: &str) -> bool {
 
 /// Whether dockerd turns the connection of a `POST` into a raw stream even without an `Upgrade` header. Ignores a version prefix.
 pub(super) fn is_raw_stream(path: &str) -> bool {
-    matches!(path.split('/').collect::<Vec<_>>()[..], [.., "containers", _, "attach"] | [.., "exec", _, "start"])
+    let mut segments = path.rsplit('/');
+    matches!((segments.next(), segments.nth(1)), (Some("attach"), Some("containers")) | (Some("start"), Some("exec")))
 }
 
 /// Returns the id of `/networks/{id}/{action}`.

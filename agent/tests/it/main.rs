@@ -8,3 +8,4 @@ mod renewal;
 mod session;
 mod support;
 mod worker_on_docker;
+mod write_batches;

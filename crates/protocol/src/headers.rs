@@ -2,6 +2,8 @@
 
 /// Request: the Engine API version of the client. The agent strips the version from the path.
 pub const API_VERSION: &str = "x-swarm-api-version";
+/// Request: the encoded credentials for a registry, as Docker clients send them.
+pub const REGISTRY_AUTH: &str = "x-registry-auth";
 /// Request: an encoded query that is too long for a URI in hyper.
 pub const LONG_QUERY: &str = "x-swarm-query";
 /// Error response: an [`ErrorCode`](crate::ErrorCode).

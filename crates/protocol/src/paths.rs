@@ -111,3 +111,5 @@ pub const INTERNAL_NODES: &str = "/internal/nodes";
 pub const INTERNAL_PLACE_CONTAINER: &str = "/internal/place-container";
 /// `AccessRecord` → `()`.
 pub const INTERNAL_ACCESS_RECORD: &str = "/internal/access-record";
+/// `Vec<BatchedRequest>` → `Vec<BatchedResponse>`, in MessagePack. The requests run concurrently, and each succeeds or fails alone.
+pub const INTERNAL_API_BATCH: &str = "/internal/api-batch";

@@ -10,6 +10,7 @@
 //!
 //! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
 
+mod batch;
 mod context;
 mod endpoints;
 mod request;
@@ -41,6 +42,7 @@ mod unsupported;
 #[cfg(test)]
 mod tests;
 
+pub use batch::batch_router;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use go_json::{DecodeError, decode};
 pub use serve::router;

@@ -17,8 +17,8 @@ pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 /// of the response.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
-const REGISTRY_AUTH_HEADER: &str = "x-registry-auth";
 
+/// A header that this type reads also needs a field in `BatchedRequest`.
 pub(super) struct ApiRequest {
     /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.
     pub(super) target: String,
@@ -53,7 +53,7 @@ impl ApiRequest {
 
     /// Returns the encoded registry credentials, or an empty string.
     pub(super) fn registry_auth(&self) -> &str {
-        header_text(&self.parts.headers, REGISTRY_AUTH_HEADER)
+        header_text(&self.parts.headers, headers::REGISTRY_AUTH)
     }
 
     /// Rebuilds the request for forwarding.

@@ -49,6 +49,30 @@ pub(crate) fn a_stale_version_is_refused(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
+/// The agent passes so many writes to its manager in batches.
+pub(crate) fn of_many_creations_at_once_one_per_name_wins(setup: &Setup) -> Result<()> {
+    const NAMES: usize = 8;
+    const CLIENTS_PER_NAME: usize = 8;
+    let name = |number: usize| format!("contended-{}", number % NAMES);
+    let create = |number: usize| {
+        let spec = json!({"Name": name(number), "Data": "YQ==", "Labels": {"by": number.to_string()}});
+        setup.cluster.api(1, &Request::post("/configs/create", &spec))
+    };
+    let responses: Vec<Response> = thread::scope(|scope| {
+        let all: Vec<_> = (0..NAMES * CLIENTS_PER_NAME).map(|number| scope.spawn(move || create(number))).collect();
+        all.into_iter().map(|one| one.join().map_err(|_| anyhow!("a creating thread panicked"))?).collect::<Result<_>>()
+    })?;
+    for (number, response) in responses.iter().enumerate() {
+        let stored = setup.get(&format!("/configs/{}", name(number)))?.json()?;
+        if stored["Spec"]["Labels"]["by"].as_str() == Some(&number.to_string()) {
+            ensure!(response.json()?["ID"] == stored["ID"], "{response}");
+        } else {
+            ensure!(response.status == 409 && response.to_string().contains(&name(number)), "{response}");
+        }
+    }
+    (0..NAMES).try_for_each(|number| setup.cluster.api(1, &Request::new("DELETE", &format!("/configs/{}", name(number))))?.ok().map(drop))
+}
+
 pub(crate) fn of_two_updates_at_once_one_wins(setup: &Setup) -> Result<()> {
     for (_, path) in OBJECTS {
         let (old, version) = setup.get_with_version(path)?;

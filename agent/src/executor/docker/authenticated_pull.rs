@@ -39,7 +39,7 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
         .method(Method::POST)
         .uri(format!("/v{}/images/create?fromImage={name}", engine.api))
         .header(header::HOST, "docker")
-        .header("x-registry-auth", auth.header())
+        .header(swarm_protocol::headers::REGISTRY_AUTH, auth.header())
         .body(Empty::<Bytes>::new())
         .map_err(|error| PullError::Rejected(error.to_string()))?;
     let stalled = |_| PullError::Stalled(idle_timeout);

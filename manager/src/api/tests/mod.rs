@@ -1,5 +1,6 @@
 //! Tests the API's status codes and bodies against a single-manager log.
 
+mod batch;
 mod events;
 mod golden;
 mod hostile;
@@ -13,7 +14,7 @@ mod services;
 mod swarm;
 mod tasks;
 
-use super::{Context, ForwardError, ForwardFuture, Forwarder, router};
+use super::{Context, ForwardError, ForwardFuture, Forwarder, batch_router, router};
 use crate::{
     events::EventLog,
     logs::{Logs, NodeNotifier},
@@ -105,7 +106,8 @@ impl World {
         let events = EventLog::default();
         tokio::spawn(events.clone().record(&store, || true));
         let logs = Logs::new(store.clone(), Arc::new(NoNodes));
-        let router = router(Context::new(store.clone(), forward, node_id(1), events, logs));
+        let context = Context::new(store.clone(), forward, node_id(1), events, logs);
+        let router = batch_router(context.clone()).merge(router(context));
         Self { store, log, leadership, router }
     }
 
