@@ -55,9 +55,13 @@ use tokio::{
     time::timeout,
 };
 
-/// Limits concurrent creations and starts; the rest wait in FIFO order. With dockerd 20.10 on two cores, 16 containers take 2.8 s at a
-/// limit of 1, 2.3 s at 2, 1.8 s at 3 or 4, and 2.0 s at 6 or more. Three engines on the same cores take 3.4 s at any limit.
-const CONCURRENT_STARTS_MAX: usize = 4;
+/// Limits concurrent starts; the rest wait in FIFO order. A start mostly needs CPU time, so the limit is one more than the number of cores,
+/// up to this value.
+const CONCURRENT_STARTS_MAX: usize = 8;
+
+/// Limits concurrent creations to half the number of cores, up to this value. A creation mostly waits for the disk and for dockerd's locks.
+/// Concurrent ones finish together, and the cores would be idle until then.
+const CONCURRENT_CREATIONS_MAX: usize = 4;
 
 /// A slower operation is waiting for a driver or for a process to exit, and must not block other operations.
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(2);
@@ -78,6 +82,7 @@ pub struct DockerExecutor {
     client: EngineClient,
     images: image::ImagePuller,
     files: Option<files::TaskFiles>,
+    create_permits: Semaphore,
     start_permits: Semaphore,
     stop_permits: Semaphore,
     /// Announces each attempted start or removal to the readers of followed logs.
@@ -97,11 +102,13 @@ impl DockerExecutor {
     /// Accepts `unix:///path` or `tcp://host:port`. Connects lazily, because the engine may start later. `resolver_dir` receives the
     /// generated `resolv.conf` files.
     pub fn connect(docker_host: &str, driver: &str, resolver_dir: &Path) -> Result<Self, InvalidEngineAddress> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
             client: EngineClient::new(docker_host)?,
             images: image::ImagePuller::default(),
             files: None,
-            start_permits: Semaphore::new(CONCURRENT_STARTS_MAX),
+            create_permits: Semaphore::new(cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX)),
+            start_permits: Semaphore::new((cores + 1).min(CONCURRENT_STARTS_MAX)),
             stop_permits: Semaphore::new(CONCURRENT_STOPS_MAX),
             started_or_removed: broadcast::Sender::new(NOTIFICATIONS_MAX),
             driver: driver.to_owned(),
@@ -265,7 +272,7 @@ impl Executor for DockerExecutor {
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
-        Box::pin(throttled(&self.start_permits, async {
+        Box::pin(throttled(&self.create_permits, async {
             self.create_container(config).await.map_err(|error| self.detect_driver_fault(error))
         }))
     }
