@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for starting or removing all tasks.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the CPU use of the idle cluster is measured.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE: Duration = Duration::from_secs(5);
 /// Linux counts CPU time in hundredths of a second, so a single change is too small to measure.
 const NODE_CHANGES: u32 = 1000;
 /// The removal watches this many nodes. Listing the tasks of one costs the same in a cluster of any size.

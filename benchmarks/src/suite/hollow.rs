@@ -6,7 +6,7 @@ use crate::{
     report::Measurement,
     usage::mb,
 };
-use anyhow::{Context, Result};
+use anyhow::Result;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -20,6 +20,8 @@ pub(super) const LARGEST: Benchmark = Benchmark { name: "largest", title: "Hollo
 /// The scenario for which there is an absolute target.
 const TARGET: Scenario = Scenario { nodes: 1000, tasks: 30_000, kind: NodeKind::Full };
 const TASKS_PER_NODE: usize = 30;
+/// The time of one build varies by a third between runs, so the curve compares the medians of this many.
+const ROUNDS: usize = 3;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
 /// Names a directory with the `swarm-manager` of another build. The curve then measures both builds in turn.
@@ -33,16 +35,22 @@ fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
     Ok(lines(&measure(&swarm_testkit::bin_dir()?, Scenario { nodes: 10_000, tasks: 500_000, kind: NodeKind::SessionOnly })?))
 }
 
-fn run_curve(_options: Options) -> Result<Vec<Measurement>> {
+fn run_curve(options: Options) -> Result<Vec<Measurement>> {
     let (bin_dir, baseline_dir) = (swarm_testkit::bin_dir()?, std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from));
     let scenario = |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
-    let measure_both = |nodes| -> Result<_> {
-        let ours = measure(&bin_dir, scenario(nodes))?;
-        Ok((ours, baseline_dir.as_ref().map(|dir| measure(dir, scenario(nodes)).context("the baseline failed"))))
-    };
-    let small = measure(&bin_dir, scenario(100))?;
-    let ((medium, old_medium), (large, old_large)) = (measure_both(1000)?, measure_both(5000)?);
-    let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(lines).collect();
+    let [mut small, mut medium, mut large, mut old_medium, mut old_large] = [const { Vec::new() }; 5];
+    for _ in 0..if options.quick { 1 } else { ROUNDS } {
+        small.push(measure(&bin_dir, scenario(100))?);
+        for (nodes, ours, old) in [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)] {
+            ours.push(measure(&bin_dir, scenario(nodes))?);
+            match baseline_dir.as_ref().map(|dir| measure(dir, scenario(nodes))).transpose() {
+                Ok(report) => old.extend(report),
+                // An earlier build may collapse at this size. The comparison then shows fewer runs.
+                Err(error) => eprintln!("the baseline failed with {nodes} nodes: {error:#}"),
+            }
+        }
+    }
+    let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(|runs| lines(median_run(runs, start_seconds))).collect();
     all.push(compare("CPU per task, 5000 against 1000 nodes", (&large, &medium), cpu_per_task, "ms", 1.3));
     all.push(compare(
         "CPU per node change, 5000 against 100 nodes",
@@ -52,18 +60,14 @@ fn run_curve(_options: Options) -> Result<Vec<Measurement>> {
         2.0,
     ));
     let against_baseline: [(_, _, _, Figure, _, _); 5] = [
-        ("create → all running", &large, &old_large, |r| r.start.time.as_secs_f64(), "s", 1.0 / 5.0),
+        ("create → all running", &large, &old_large, start_seconds, "s", 1.0 / 5.0),
         ("CPU per task", &large, &old_large, cpu_per_task, "ms", 1.0 / 4.0),
         ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB", 1.0 / 2.0),
         ("a follower restarts", &large, &old_large, |r| r.restart.time.as_secs_f64(), "s", 1.0 / 3.0),
         ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s", 1.0 / 5.0),
     ];
-    for (step, ours, old, figure, unit, ratio_max) in against_baseline {
-        let label = format!("{} nodes, against the baseline: {step}", ours.scenario.nodes);
-        all.extend(old.as_ref().map(|old| match old {
-            Ok(old) => compare(&label, (ours, old), figure, unit, ratio_max),
-            Err(error) => Measurement { label, ours: format!("{error:#}"), ..Measurement::default() },
-        }));
+    for (step, ours, old, figure, unit, ratio_max) in against_baseline.into_iter().filter(|(_, _, old, ..)| !old.is_empty()) {
+        all.push(compare(&format!("{} nodes, against the baseline: {step}", ours[0].scenario.nodes), (ours, old), figure, unit, ratio_max));
     }
     Ok(all)
 }
@@ -76,16 +80,29 @@ fn measure(bin_dir: &Path, scenario: Scenario) -> Result<RunReport> {
 
 type Figure = fn(&RunReport) -> f64;
 
+fn start_seconds(report: &RunReport) -> f64 {
+    report.start.time.as_secs_f64()
+}
+
 /// In milliseconds.
 fn cpu_per_task(report: &RunReport) -> f64 {
     report.start.cpu.as_secs_f64() * 1000.0 / report.scenario.tasks as f64
 }
 
-fn compare(label: &str, (ours, other): (&RunReport, &RunReport), figure: Figure, unit: &str, ratio_max: f64) -> Measurement {
-    let (ours, other) = (figure(ours), figure(other));
+/// Of two runs in the middle, returns the better one.
+fn median_run(runs: &[RunReport], figure: Figure) -> &RunReport {
+    let mut sorted = Vec::from_iter(runs);
+    sorted.sort_by(|a, b| figure(a).total_cmp(&figure(b)));
+    sorted[(sorted.len() - 1) / 2]
+}
+
+fn compare(label: &str, (ours, other): (&[RunReport], &[RunReport]), figure: Figure, unit: &str, ratio_max: f64) -> Measurement {
+    let text = |runs: &[RunReport]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
+    let figures = format!("{} against {} {unit}", text(ours), text(other));
+    let (ours, other) = (figure(median_run(ours, figure)), figure(median_run(other, figure)));
     Measurement {
         label: label.to_owned(),
-        ours: format!("{ours:.3} against {other:.3} {unit}"),
+        ours: figures,
         ratio: format!("{:.2}", ours / other),
         target: format!("≤ {ratio_max:.2}"),
         reached: Some(ours <= other * ratio_max),
