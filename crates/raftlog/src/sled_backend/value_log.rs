@@ -1,7 +1,7 @@
 //! Keeps large records in append-only files, so that sled stores only their [`Location`].
 //!
-//! sled rewrites each value about three times, keeps its pages in memory, and needs more disk space to delete them. A record here is written
-//! once, and a purge returns its space to the file system.
+//! sled rewrites each value about three times, keeps its pages in memory, and needs more disk space to delete them. A record here is
+//! written once, and a purge returns its space to the file system.
 //!
 //! Invariants:
 //! - A record is durable before its location exists.
