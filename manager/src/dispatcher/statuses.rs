@@ -10,10 +10,13 @@ use std::{collections::BTreeMap, time::Duration};
 use swarm_protocol::{LeaderResponse, StatusReport};
 use swarm_state::Conflict;
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until},
+};
 
-/// Reports that arrive within this time share a commit.
-const STATUS_WINDOW: Duration = Duration::from_millis(20);
+/// The shortest time from the start of one commit to that of the next, unless the next is full.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
 /// A commit accepts no further requests once it has this many reports.
 const STATUSES_PER_COMMIT_MAX: usize = 2000;
 
@@ -26,10 +29,11 @@ pub(super) struct StatusRequest {
 
 /// Runs until the sender is dropped.
 pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<StatusRequest>) {
+    let mut next_commit_at = Instant::now();
     while let Some(first) = queue.recv().await {
         let mut count = first.reports.len();
         let mut requests = vec![first];
-        let window = tokio::time::sleep(STATUS_WINDOW);
+        let window = sleep_until(next_commit_at);
         tokio::pin!(window);
         while count < STATUSES_PER_COMMIT_MAX {
             tokio::select! {
@@ -45,6 +49,7 @@ pub(super) async fn commit_statuses(store: Store, mut queue: mpsc::Receiver<Stat
                 () = &mut window => break,
             }
         }
+        next_commit_at = Instant::now() + COMMIT_INTERVAL;
         // A sender that gave up repeats its reports in a new request.
         requests.retain(|r| !r.response_tx.is_closed());
         let response_tx = commit_reports(&store, &mut requests).await;
