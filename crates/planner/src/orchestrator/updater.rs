@@ -175,10 +175,10 @@ impl SlotProgress {
 /// Starts, advances or ends the service's update.
 pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
     let service = pass.service();
-    if is_paused(&service) {
-        return Progress::Complete;
-    }
     let settings = UpdateSettings::of(&service);
+    if is_paused(&service) {
+        return finish_started_slots(pass, reconciled, settings);
+    }
     let is_updating = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
     // Without a running update, only the reconciled slots can have become outdated.
     let mut slots =
@@ -217,6 +217,26 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
         None => complete_after_monitor(pass, is_open, settings),
     }
     progress
+}
+
+/// Stops the old task beside a new one that runs although the update is paused, so that the slot does not run twice. The new task must
+/// first outlast the monitor period, because a crash loop must not cost the replica that still works.
+fn finish_started_slots(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>, settings: UpdateSettings) -> Progress {
+    for slot in inspect_slots(pass, reconciled.iter().copied(), settings).iter().filter(|slot| slot.outdated && !slot.unstarted) {
+        let tasks = pass.tasks(slot.key);
+        let Some(since) = tasks.iter().filter(|t| is_live(t) && !pass.is_outdated(t)).filter_map(|t| t.running_since).max() else {
+            continue;
+        };
+        let monitor_end = since.after(settings.monitor);
+        if pass.planning.now < monitor_end {
+            pass.recheck_at(monitor_end, slot.key);
+        } else if pass.is_full() {
+            return Progress::Partial;
+        } else {
+            stop_superseded_tasks(pass, slot.key, settings.start_first);
+        }
+    }
+    Progress::Complete
 }
 
 /// Returns the reason to abort an update that has stalled, for example because its tasks keep failing or wait for each other. While slots

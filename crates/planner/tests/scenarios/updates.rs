@@ -571,3 +571,19 @@ fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
     world.settle_for(5);
     assert_eq!(world.update_status("web"), "completed: update completed");
 }
+
+#[test]
+fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
+    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    world.image("web", "image:2");
+    world.step();
+    world.report("web.1", TaskState::Rejected);
+    world.settle_for(5);
+    assert_eq!(world.running("web"), 3, "the second attempt runs beside the old task");
+    world.report("web.1", TaskState::Failed);
+    world.settle_for(4);
+    assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "an early failure does not cost the old task");
+    world.settle_for(6);
+    assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "{}", world.tasks("web"));
+    assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
+}
