@@ -22,6 +22,8 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 const CONFLICTS_MAX: u32 = 5;
 /// An idle planner still runs this often, as a safety net.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The wall clock has stepped if it gains more than this on the monotonic clock between two passes. NTP slews far less.
+const CLOCK_STEP_MIN: Duration = Duration::from_secs(5);
 
 /// Clones share their values.
 #[derive(Clone)]
@@ -87,13 +89,21 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
     metrics.restarts.send_modify(BTreeMap::clear);
     let mut changes = store.subscribe_without_payloads();
     let mut state = store.state();
-    let leader_since = Timestamp::from_system(SystemTime::now());
+    let mut leader_since = Timestamp::from_system(SystemTime::now());
+    let mut last_pass = (leader_since, Instant::now());
     let mut planner = Planner::new(&state).leading_since(leader_since);
     let mut ids = || rand::random::<[u8; 16]>();
     let mut conflicts = 0;
     let mut is_disk_full = false;
     loop {
         let (now, started_at) = (Timestamp::from_system(SystemTime::now()), Instant::now());
+        let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, started_at));
+        let step = now.since(last_now).saturating_sub(started_at - last_started_at);
+        if step > CLOCK_STEP_MIN {
+            tracing::warn!(?step, "the clock stepped forward; the timeouts of starting and stopping tasks begin again");
+            leader_since = now;
+            planner = Planner::new(&state).leading_since(leader_since);
+        }
         // A full disk accepts only removals. The following pass tries the full plan again.
         let plan = if std::mem::take(&mut is_disk_full) {
             planner.plan_removals(&state, now, &mut ids)

@@ -50,7 +50,7 @@ pub struct Planner {
     unregistered: BTreeSet<NodeId>,
     drained: BTreeSet<NodeId>,
     quarantine: AddressQuarantine,
-    /// The start of this leadership. Progress deadlines count from here at the earliest.
+    /// The start of this leadership, or the last forward step of its clock. Timeouts for agents count from here at the earliest.
     leader_since: Timestamp,
     /// The latest known clock reading: the time of a pass, or a time that a leader stored.
     latest: Timestamp,
@@ -98,6 +98,7 @@ impl Planner {
     }
 
     /// Sets the start of this leadership. Time without a leader does not count against a task, because its agent could not report.
+    /// The same holds for the time that a forward step of the clock skips.
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
         Self { leader_since: at, ..self }

@@ -109,8 +109,13 @@ fn keep_newest<T>(list: &mut Vec<T>, count: usize) {
 pub(crate) fn stopping_predecessor(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Predecessor> {
     let tasks = pass.tasks(key);
     let stopping = tasks.iter().rfind(|t| is_stopping(pass, t))?;
-    let grace = pass.planning.template(stopping.spec).map_or(Duration::ZERO, |t| t.stop_grace);
-    Some(Predecessor { task: stopping.id, until: pass.planning.now.after(PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_add(KILL_MARGIN))) })
+    Some(Predecessor { task: stopping.id, until: pass.planning.now.after(stop_timeout(pass, stopping)) })
+}
+
+/// Returns how long a successor waits for the task to stop.
+fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
+    let grace = pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
+    PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_add(KILL_MARGIN))
 }
 
 /// Whether the task is being stopped on a node that can report its end.
@@ -124,6 +129,8 @@ pub(crate) fn waits_until(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task)
     if let Some(after) = task.start_after.filter(|after| now < *after) {
         return Some(after);
     }
-    let predecessor = task.predecessor().filter(|predecessor| now < predecessor.until)?;
-    pass.tasks(key).iter().any(|t| t.id != task.id && is_stopping(pass, t)).then_some(predecessor.until)
+    let predecessor = task.predecessor().filter(|predecessor| !predecessor.until.is_zero())?;
+    let timeout = pass.tasks(key).iter().filter(|t| t.id != task.id && is_stopping(pass, t)).map(|t| stop_timeout(pass, t)).max()?;
+    // The agent may have learned of the stop only from this leader.
+    Some(predecessor.until.max(pass.planning.leader_since.after(timeout))).filter(|until| now < *until)
 }

@@ -115,3 +115,18 @@ fn many_timestamps_are_corrected_in_several_passes() {
     world.set_clock_back(60);
     assert_eq!(world.step(), "");
 }
+
+#[test]
+fn time_without_a_leader_does_not_count_against_a_stopping_predecessor() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    world.image("web", "image:2");
+    world.step();
+    world.run_agents();
+    assert!(world.step().starts_with("stop web.1"));
+    world.advance(300);
+    world.leader_since = world.now;
+    world.planner = swarm_planner::Planner::new(&world.state).leading_since(world.now);
+    assert_eq!(world.step(), "");
+    world.advance(60);
+    assert_eq!(world.step(), "start web.1 on n1\n");
+}

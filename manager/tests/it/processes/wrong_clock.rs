@@ -1,15 +1,16 @@
 //! Tests that a manager reports its wrong clock, and that the other managers keep working.
 
 use super::world::{World, until};
+use serde_json::{Value, json};
 use swarm_protocol::paths;
 use swarm_testkit::FaultInjector;
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
-/// Three managers whose clocks can be set.
-async fn world() -> World {
-    let mut world = World::start(3, &[]).await;
+/// Starts managers whose clocks can be set.
+async fn world(count: usize) -> World {
+    let mut world = World::start(count, &[]).await;
     for manager in &mut world.managers {
         manager.kill();
         manager.faults = Some(FaultInjector::new(&manager.dir).unwrap());
@@ -21,7 +22,7 @@ async fn world() -> World {
 
 #[tokio::test]
 async fn one_slow_clock_does_not_disturb_the_cluster() {
-    let mut world = world().await;
+    let mut world = world(3).await;
     let leader = world.leader();
     let behind = (leader + 1) % 3;
     world.managers[behind].set_clock(-2 * HOUR);
@@ -42,7 +43,7 @@ async fn one_slow_clock_does_not_disturb_the_cluster() {
 
 #[tokio::test]
 async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
-    let world = world().await;
+    let world = world(3).await;
     let former = world.leader();
     world.managers[former].set_clock(2 * HOUR);
     until("another manager leads", || {
@@ -59,7 +60,7 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
 
 #[tokio::test]
 async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
-    let mut world = world().await;
+    let mut world = world(3).await;
     world.managers[2].kill();
     world.managers[2].set_clock(YEAR);
     world.managers[2].start();
@@ -79,12 +80,34 @@ async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
 
 #[tokio::test]
 async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
-    let mut world = world().await;
+    let mut world = world(3).await;
     // With two running managers no quorum can decide which clock is wrong.
     world.managers[2].kill();
     world.managers[1].set_clock(-60 * 24 * HOUR);
-    let request = serde_json::json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
+    let request = json!({"csr": swarm_pki::NodeKey::generate().unwrap().csr_pem().unwrap()});
     let renew = |n: usize| world.managers[n].try_request("POST", paths::INTERNAL_RENEW, Some(&request));
     until("the other manager signs", || renew(0).filter(|(status, _)| *status == 200));
     until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
+}
+
+#[tokio::test]
+async fn a_forward_step_of_the_clock_does_not_pause_an_update() {
+    let world = world(1).await;
+    let manager = &world.managers[0];
+    let spec = |name: &str, image: &str| json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": image}}});
+    let create = |name: &str| {
+        let (status, created) = manager.request("POST", "/services/create", Some(&spec(name, "image:1")));
+        assert_eq!(status, 201, "{created}");
+        let has_task = |tasks: Value| tasks.as_array()?.iter().any(|task| task["ServiceID"] == created["ID"]).then_some(());
+        until("the planner creates the task", || has_task(manager.request("GET", "/tasks", None).1));
+    };
+    let service = || manager.request("GET", "/services/web", None).1;
+    create("web");
+    let path = format!("/services/web/update?version={}", service()["Version"]["Index"]);
+    assert_eq!(manager.request("POST", &path, Some(&spec("web", "image:2"))).0, 200);
+    // No agent runs, so the new task stays pending until its progress deadline.
+    until("the update starts", || (service()["UpdateStatus"]["State"] == "updating").then_some(()));
+    manager.set_clock(2 * HOUR);
+    create("later");
+    assert_eq!(service()["UpdateStatus"]["State"], "updating");
 }
