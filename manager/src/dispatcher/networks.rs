@@ -56,7 +56,10 @@ impl ChangedRows {
                             self.services.extend(networks_of_service(service).map(|network| (network, *id)));
                         }
                     }
-                    if let (None, Some(ingress)) = (new, state.ingress()) {
+                    // Every node has the ingress network, so a service that was never on it must not change it.
+                    if let (None, Some(ingress)) = (new, state.ingress())
+                        && state.tasks_of_service(*id).any(|task| is_endpoint_on(task, ingress.id))
+                    {
                         self.services.insert((ingress.id, *id));
                     }
                 }
@@ -214,6 +217,10 @@ fn is_endpoint(task: &Task) -> bool {
     task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
 }
 
+fn is_endpoint_on(task: &Task, network: NetworkId) -> bool {
+    is_endpoint(task) && task.attachments.iter().any(|attachment| attachment.network == network)
+}
+
 fn in_service(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
 }
@@ -257,7 +264,7 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
     let spec = &service.current.spec;
     let config = spec.task_template.networks.iter().find(|n| n.target == network.as_str());
     let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
-    let has_task = || state.tasks_of_service(service.id).any(|t| is_endpoint(t) && t.attachments.iter().any(|a| a.network == network));
+    let has_task = || state.tasks_of_service(service.id).any(|task| is_endpoint_on(task, network));
     if vips.is_empty() && config.is_none() && !has_task() {
         return None;
     }

@@ -5,7 +5,7 @@ use crate::ca::first_node;
 use std::sync::Arc;
 use swarm_protocol::{AgentView, Assignment, Generation, NetworkView, PayloadDelta};
 use swarm_state::{Attachment, Batch, Change, Event, Network, Object};
-use swarm_types::{Actor, Availability, SpecId, TaskId, TaskState};
+use swarm_types::{Actor, Availability, ServiceId, SpecId, TaskId, TaskState};
 
 const NETWORKS: u8 = 2;
 
@@ -43,7 +43,10 @@ impl World {
     }
 
     fn put(&mut self, by: Actor, objects: Vec<Object>) {
-        let changes = objects.into_iter().map(Change::update).collect();
+        self.commit(by, objects.into_iter().map(Change::update).collect());
+    }
+
+    fn commit(&mut self, by: Actor, changes: Vec<Change>) {
         let index = self.state.applied() + 1;
         let applied = self.state.apply(index, vec![Batch { by, guards: vec![], changes }]);
         assert!(applied.results[0].is_ok(), "{:?}", applied.results);
@@ -130,6 +133,31 @@ fn the_size_of_an_update_does_not_depend_on_the_network() {
     assert_eq!(agent.endpoint_changes, 1);
     agent.receive(&mut world, 1);
     assert_eq!(agent.endpoint_changes, 0);
+}
+
+#[test]
+fn a_removed_service_changes_the_ingress_network_only_if_it_was_on_it() {
+    for is_on_ingress in [false, true] {
+        let mut world = World::new();
+        let mut ingress = Network::clone(world.state.network(network(0)).expect("exists"));
+        ingress.spec.ingress = true;
+        let (id, spec, now) = (ServiceId::from_random([1; 16]), SpecId::from_random([1; 16]), swarm_types::Timestamp::default());
+        let service = swarm_fixtures::service(id, "web", spec, now);
+        world.put(Actor::Operator, vec![Object::Network(Arc::new(ingress)), Object::Service(Arc::new(service))]);
+        let mut task = swarm_fixtures::task(TaskId::from_random([1; 16]), spec, now);
+        let attachment = Attachment { network: network(0), addresses: vec!["10.0.0.2/24".parse().expect("an address")] };
+        (task.service_id, task.node_id, task.status.state) = (Some(id), Some(node(0)), TaskState::Assigned);
+        task.attachments = is_on_ingress.then_some(attachment).into_iter().collect();
+        world.put(Actor::Planner, vec![Object::Task(Arc::new(task))]);
+        let mut agent = FakeAgent::default();
+        agent.receive(&mut world, 1);
+        let service = Object::Service(Arc::clone(world.state.service(id).expect("exists")));
+        world.commit(Actor::Operator, vec![Change::delete(&service)]);
+        let update = world.journal.network_update(&world.state, node(1), agent.cursor.as_ref());
+        assert_eq!(update.delta.is_empty(), !is_on_ingress);
+        agent.receive(&mut world, 1);
+        assert_eq!(agent.view.networks, expected_view(&world, 1));
+    }
 }
 
 #[test]
