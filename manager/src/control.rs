@@ -8,9 +8,14 @@ use crate::{
     server::CallError,
     store::{Leadership, Store},
 };
-use axum::{Json, Router, extract::State, routing::get, routing::post};
-use http::StatusCode;
-use hyper::server::conn::http1;
+use axum::{Json, Router, body::Body, extract::State, routing::get, routing::post};
+use futures_util::FutureExt as _;
+use http::{Request, StatusCode};
+use hyper::{
+    body::Incoming,
+    server::conn::http1,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::CertStore;
@@ -157,13 +162,22 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Accepts connections until the future is dropped. `axum::serve` has lower limits for request heads than the agent's socket.
-pub async fn serve(mut listener: UnixListener, router: Router) {
+/// Serves the `internal` routes and the Engine API until the future is dropped. `axum::serve` has a lower limit for request heads than the
+/// agent's socket, and a router in front of the API would cost a twentieth of a write.
+pub async fn serve(mut listener: UnixListener, internal: Router, context: api::Context) {
     let mut server = http1::Builder::new();
-    server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX).max_headers(limits::REQUEST_HEADERS_MAX);
+    server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX);
+    let (internal, context) = (TowerToHyperService::new(internal), Arc::new(context));
+    let service = service_fn(move |request: Request<Incoming>| {
+        if request.uri().path().starts_with(paths::INTERNAL_PREFIX) {
+            return internal.call(request).left_future();
+        }
+        let context = Arc::clone(&context);
+        async move { Ok(api::respond(&context, request.map(Body::new)).await) }.right_future()
+    });
     loop {
         let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
-        let connection = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
+        let connection = server.serve_connection(TokioIo::new(stream), service.clone());
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::trace!(%error, "a connection to the private socket broke");

@@ -233,8 +233,8 @@ async fn start(
     let planner_metrics = PlannerMetrics::default();
     let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id));
-    let local = local.merge(api::batch_router(context)).merge(docker_api);
-    let local = loops.spawn("private socket", control::serve(socket, local));
+    let local = local.merge(api::batch_router(context.clone())).merge(docker_api);
+    let local = loops.spawn("private socket", control::serve(socket, local, context));
     let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {

@@ -53,7 +53,7 @@ impl Gateway {
             *image = format!("{image}@{digest}");
             bytes = spec.to_string().into();
         }
-        super::proxy::strip_hop_by_hop(&mut head.headers, false);
+        super::manager_client::retain_manager_headers(&mut head.headers);
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
         head.headers
             .insert(headers::API_VERSION, target.version.unwrap_or(NEWEST).to_string().parse().expect("a version is a header value"));

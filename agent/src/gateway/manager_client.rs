@@ -7,7 +7,7 @@ use super::reply::Body;
 use crate::backend::{self, BackendError, Endpoint};
 use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::BoxFuture};
-use http::{Method, Request, Response, Uri};
+use http::{HeaderMap, HeaderName, Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Body as _;
 use hyper_util::{
@@ -21,12 +21,19 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
+use swarm_protocol::headers;
 use tokio::net::UnixStream;
 
 /// The pool closes idle connections beyond this number.
 const IDLE_CONNECTIONS_MAX: usize = 512;
 /// The pool closes an idle connection within twice this time, which frees the memory after a burst.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Keeps only the headers of a client that the manager reads. The manager accepts fewer headers than the agent does.
+pub(super) fn retain_manager_headers(all: &mut HeaderMap) {
+    let kept = [header::CONTENT_LENGTH, header::CONTENT_TYPE, const { HeaderName::from_static(headers::REGISTRY_AUTH) }];
+    *all = kept.into_iter().filter_map(|name| all.remove(&name).map(|value| (name, value))).collect();
+}
 
 #[derive(Clone)]
 pub(super) struct ManagerClient {

@@ -242,6 +242,7 @@ impl Gateway {
         }
         let version = target.version.unwrap_or(NEWEST).to_string();
         let version = HeaderValue::try_from(version).expect("digits and a dot are a header value");
+        manager_client::retain_manager_headers(request.headers_mut());
         request.headers_mut().insert(headers::API_VERSION, version);
         let uri = target.manager_uri()?;
         let forwarded = proxy::forward_pooled((self.manager.endpoint(), &self.write_batcher), request, uri, &self.upgrades).await;

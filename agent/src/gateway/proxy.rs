@@ -80,14 +80,14 @@ pub(super) async fn forward_on(
     Ok(response.map(|body| body.boxed_unsync()))
 }
 
-/// Like [`forward`], but uses a pooled connection unless the request is an upgrade.
+/// Like [`forward`], but for the manager, which upgrades no connection. Uses a pooled connection except for `CONNECT`.
 pub(super) async fn forward_pooled(
     (endpoint, batcher): (&Endpoint, &WriteBatcher),
     mut request: Request<Incoming>,
     uri: BackendUri,
     upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
-    if wants_upgrade(request.headers()) || request.method() == Method::CONNECT {
+    if request.method() == Method::CONNECT {
         return Box::pin(forward(endpoint, request, uri, upgrades)).await;
     }
     prepare_request(&mut request, uri, false);

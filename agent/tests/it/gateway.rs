@@ -214,6 +214,20 @@ async fn cluster_calls_go_to_the_local_manager() {
     assert_eq!(seen, ["POST /services/create?x=1 1.44 abc 2", "GET /nodes 1.56 - 0"]);
 }
 
+#[tokio::test]
+async fn a_request_with_more_headers_than_the_manager_accepts_reaches_it() {
+    let fixture = Fixture::new().await;
+    let requests = fake_manager(&fixture);
+    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    let headers = "X-Other: a\r\nX-Registry-Auth: b\r\n".repeat(200);
+    for (path, user_agent) in [("create", "curl"), ("web/update", "Docker-Client/29.0.0 (linux)")] {
+        let mut raw = RawConnection::connect(&fixture.socket).await;
+        raw.send(&format!("POST /services/{path} HTTP/1.1\r\nUser-Agent: {user_agent}\r\n{headers}Content-Length: 2\r\n\r\n{{}}")).await;
+        assert_eq!(raw.head().await.status, 201, "{path}");
+    }
+    assert_eq!(*requests.lock().expect("not poisoned"), ["POST /services/create 1.56 b 2", "POST /services/web/update 1.56 b 2"]);
+}
+
 /// dockerd matches decoded paths, and would start its own swarm mode.
 #[tokio::test]
 async fn no_spelling_of_a_cluster_path_reaches_the_engine() {

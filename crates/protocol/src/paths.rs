@@ -83,6 +83,8 @@ pub const FORWARD_PREFIX: &str = "/forward";
 
 // The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies are JSON.
 
+/// Starts every path of this socket that is not part of the Engine API.
+pub const INTERNAL_PREFIX: &str = "/internal/";
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";
 /// `GET`: returns the metrics as OpenMetrics text.

@@ -12,7 +12,7 @@ pub const STATUS_TEXT_BYTES_MAX: usize = 4 << 10;
 pub const NODE_MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// Limits the request line and the headers of an API request together. dockerd accepts 1 MiB; percent-encoding adds to that.
 pub const REQUEST_HEAD_BYTES_MAX: usize = 2 << 20;
-/// Limits the number of headers of an API request. hyper allocates this many slots for each request.
+/// Limits the number of headers of a request to the agent. hyper allocates this many slots for each request.
 pub const REQUEST_HEADERS_MAX: usize = 512;
 /// Limits the body of an API request.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;

@@ -45,6 +45,7 @@ mod tests;
 pub use batch::batch_router;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use go_json::{DecodeError, decode};
+pub(crate) use serve::respond;
 pub use serve::router;
 pub use status::ApiError;
 pub use swarm::cluster_info;

@@ -32,6 +32,8 @@ const ARRAY_32: u8 = 0xdd;
 /// First byte of a zstd frame.
 const ZSTD_FRAME: u8 = 0x28;
 const ZSTD_LEVEL: i32 = 1;
+/// Holds one small object without growing.
+const SMALL_BATCH_BYTES: usize = 1 << 10;
 /// About 80 tasks.
 const COMPRESSED_FROM_BYTES: usize = 32 << 10;
 
@@ -44,8 +46,9 @@ pub(crate) struct EncodedBatch {
 impl EncodedBatch {
     /// Rejects an oversized batch, because a log entry that cannot be stored would stop Raft.
     pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
-        let bytes = rmp_serde::to_vec_named(&batch);
-        let bytes = bytes.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
+        let mut bytes = Vec::with_capacity(SMALL_BATCH_BYTES);
+        let written = rmp_serde::encode::write_named(&mut bytes, &batch);
+        written.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
         let bytes_max = match batch.by {
             Actor::Operator => OPERATOR_BATCH_BYTES_MAX,
             Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,
