@@ -98,7 +98,7 @@ impl Planner {
     }
 
     /// Sets the start of this leadership. Time without a leader does not count against a task, because its agent could not report.
-    /// The same holds for the time that a forward step of the clock skips.
+    /// The leader also calls this after a forward step of its clock.
     #[must_use]
     pub fn leading_since(self, at: Timestamp) -> Self {
         Self { leader_since: at, ..self }

@@ -38,7 +38,7 @@ pub(crate) fn move_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Tas
     if !is_draining(task) {
         return start_move(pass, key, task, &others);
     }
-    let until = task.drain_deadline.unwrap_or_default();
+    let until = task.drain_deadline.unwrap_or_default().max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
     let successor = others.iter().find(|t| is_live(t) && t.created_at > task.created_at);
     if pass.planning.now < until
         && !successor.is_some_and(|successor| successor.status.state == TaskState::Running || is_unschedulable(successor))

@@ -177,7 +177,7 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
     let service = pass.service();
     let settings = UpdateSettings::of(&service);
     if is_paused(&service) {
-        return finish_started_slots(pass, reconciled, settings);
+        return stop_duplicate_tasks(pass, reconciled, settings);
     }
     let is_updating = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
     // Without a running update, only the reconciled slots can have become outdated.
@@ -219,22 +219,24 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
     progress
 }
 
-/// Stops the old task beside a new one that runs although the update is paused, so that the slot does not run twice. The new task must
-/// first outlast the monitor period, because a crash loop must not cost the replica that still works.
-fn finish_started_slots(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>, settings: UpdateSettings) -> Progress {
-    for slot in inspect_slots(pass, reconciled.iter().copied(), settings).iter().filter(|slot| slot.outdated && !slot.unstarted) {
-        let tasks = pass.tasks(slot.key);
-        let Some(since) = tasks.iter().filter(|t| is_live(t) && !pass.is_outdated(t)).filter_map(|t| t.running_since).max() else {
-            continue;
-        };
-        let monitor_end = since.after(settings.monitor);
+/// Leaves one running task in each slot of a paused update: the newest, or an up-to-date one if there is one. That task must first run for
+/// the monitor period, so that a task in a crash loop does not replace one that works.
+fn stop_duplicate_tasks(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>, settings: UpdateSettings) -> Progress {
+    for &key in reconciled {
+        let tasks = pass.tasks(key);
+        let running = || tasks.iter().filter(|t| is_desired(t) && !is_draining(t) && t.status.state == TaskState::Running);
+        let Some(kept) = running().max_by_key(|t| (!pass.is_outdated(t), t.created_at)).filter(|_| running().count() > 1) else { continue };
+        // An agent cannot report a failure while there is no leader.
+        let monitor_end = kept.running_since.unwrap_or_default().max(pass.planning.leader_since).after(settings.monitor);
         if pass.planning.now < monitor_end {
-            pass.recheck_at(monitor_end, slot.key);
-        } else if pass.is_full() {
-            return Progress::Partial;
-        } else {
-            stop_superseded_tasks(pass, slot.key, settings.start_first);
+            pass.recheck_at(monitor_end, key);
+            continue;
         }
+        if pass.is_full() {
+            return Progress::Partial;
+        }
+        running().filter(|t| t.id != kept.id).for_each(|task| pass.stop(key, task.id, true));
+        pass.edit(key, kept.id, |task| task.replaced = false);
     }
     Progress::Complete
 }

@@ -123,10 +123,19 @@ fn time_without_a_leader_does_not_count_against_a_stopping_predecessor() {
     world.step();
     world.run_agents();
     assert!(world.step().starts_with("stop web.1"));
-    world.advance(300);
-    world.leader_since = world.now;
-    world.planner = swarm_planner::Planner::new(&world.state).leading_since(world.now);
+    world.elect_leader_after(300);
     assert_eq!(world.step(), "");
     world.advance(60);
     assert_eq!(world.step(), "start web.1 on n1\n");
+}
+
+#[test]
+fn time_without_a_leader_does_not_count_against_a_drain() {
+    let mut world = World::with_nodes(2).service("web", 2).settled();
+    world.drain("n2");
+    world.step();
+    world.elect_leader_after(1200);
+    assert_eq!(world.step(), "");
+    world.advance(600);
+    assert_eq!(world.step(), "stop web.2 on n2\n");
 }

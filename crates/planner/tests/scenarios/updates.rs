@@ -544,9 +544,7 @@ fn time_without_a_leader_does_not_count_against_the_deadline() {
     let mut world = World::with_nodes(1).service_with("web", 1, edit).settled();
     world.image("web", "image:2");
     world.step();
-    world.now = world.now.after(std::time::Duration::from_secs(1200));
-    world.leader_since = world.now;
-    world.planner = swarm_planner::Planner::new(&world.state).leading_since(world.now);
+    world.elect_leader_after(1200);
     world.settle_for(60);
     assert_eq!(world.update_status("web"), "completed: update completed");
 }
@@ -580,10 +578,26 @@ fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
     world.report("web.1", TaskState::Rejected);
     world.settle_for(5);
     assert_eq!(world.running("web"), 3, "the second attempt runs beside the old task");
+    world.elect_leader_after(60);
+    assert_eq!(world.step(), "", "the agent could not report a failure");
     world.report("web.1", TaskState::Failed);
     world.settle_for(4);
-    assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "an early failure does not cost the old task");
+    assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "the old task outlives an early failure");
     world.settle_for(6);
     assert_eq!((world.running("web"), updated(&world, "web")), (2, 1), "{}", world.tasks("web"));
     assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
+}
+
+#[test]
+fn a_paused_update_leaves_one_task_in_a_slot_that_an_earlier_update_started() {
+    let mut world = World::with_nodes(2).service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst))).settled();
+    world.image("web", "image:2");
+    world.step();
+    world.run_agents();
+    world.step();
+    world.report("web.2", TaskState::Running);
+    world.update("web", constrain(&["node.labels.disk==ssd"]));
+    world.settle_for(640);
+    assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
+    assert_eq!(world.running("web"), 2, "{}", world.tasks("web"));
 }

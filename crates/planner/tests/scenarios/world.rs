@@ -26,7 +26,7 @@ pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) planner: Planner,
     pub(crate) now: Timestamp,
-    pub(crate) leader_since: Timestamp,
+    leader_since: Timestamp,
     pub(crate) ids: Ids,
     names: BTreeMap<NodeId, String>,
 }
@@ -138,6 +138,13 @@ impl World {
 
     pub(crate) fn advance(&mut self, seconds: u64) {
         self.now = self.now.after(Duration::from_secs(seconds));
+    }
+
+    /// Advances the clock without a leader, and starts a new planner.
+    pub(crate) fn elect_leader_after(&mut self, seconds: u64) {
+        self.advance(seconds);
+        self.leader_since = self.now;
+        self.planner = Planner::new(&self.state).leading_since(self.now);
     }
 
     pub(crate) fn set_clock_back(&mut self, seconds: i64) {
