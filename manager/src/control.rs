@@ -163,7 +163,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves the `internal` routes and the Engine API until the future is dropped. `axum::serve` has a lower limit for request heads than the
-/// agent's socket, and a router in front of the API would cost a twentieth of a write.
+/// agent's socket. The API has no router in front of it, because that adds 5 % to the CPU time of a write.
 pub async fn serve(mut listener: UnixListener, internal: Router, context: api::Context) {
     let mut server = http1::Builder::new();
     server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX);

@@ -29,10 +29,10 @@ const IDLE_CONNECTIONS_MAX: usize = 512;
 /// The pool closes an idle connection within twice this time, which frees the memory after a burst.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Keeps only the headers of a client that the manager reads. The manager accepts fewer headers than the agent does.
-pub(super) fn retain_manager_headers(all: &mut HeaderMap) {
-    let kept = [header::CONTENT_LENGTH, header::CONTENT_TYPE, const { HeaderName::from_static(headers::REGISTRY_AUTH) }];
-    *all = kept.into_iter().filter_map(|name| all.remove(&name).map(|value| (name, value))).collect();
+/// Removes the client headers that the manager does not read. The manager accepts fewer headers than the agent does.
+pub(super) fn retain_manager_headers(client_headers: &mut HeaderMap) {
+    let kept = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE, const { HeaderName::from_static(headers::REGISTRY_AUTH) }];
+    *client_headers = kept.into_iter().filter_map(|name| client_headers.remove(&name).map(|value| (name, value))).collect();
 }
 
 #[derive(Clone)]

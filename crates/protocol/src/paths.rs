@@ -83,7 +83,7 @@ pub const FORWARD_PREFIX: &str = "/forward";
 
 // The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies are JSON.
 
-/// Starts every path of this socket that is not part of the Engine API.
+/// The prefix of every path of this socket that is not part of the Engine API.
 pub const INTERNAL_PREFIX: &str = "/internal/";
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The shortest time from the start of one commit to that of the next, unless the next is full.
+/// The minimum interval between the starts of two commits. A full commit starts at once.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
 /// A commit accepts no further requests once it has this many reports.
 const STATUSES_PER_COMMIT_MAX: usize = 2000;
