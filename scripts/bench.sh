@@ -14,6 +14,25 @@ fi
 
 cargo build --release --locked --workspace
 
+# usage: build_baseline DIRECTORY. Builds the manager that the curve compares with, with the same profile as this tree.
+build_baseline() {
+	mkdir -p "$1"
+	git archive 24a10816b80410b7b09acc3fff8f4241ed0793f9 | tar -x -C "$1"
+	# The hollow nodes know this message by its new name.
+	grep -rl --include='*.rs' --exclude-dir=target StatusesTaken "$1" | xargs sed -i 's/StatusesTaken/StatusesAcked/g'
+	CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+		cargo build --release --locked --manifest-path "$1/Cargo.toml" --target-dir "$1/target" --package swarm-manager
+}
+
+case " $* " in *" curve "*)
+	if [ -z "${SWARM_BASELINE_DIR:-}" ]; then
+		baseline=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/baseline
+		export SWARM_BASELINE_DIR="$baseline/target/release"
+		[ -x "$SWARM_BASELINE_DIR/swarm-manager" ] || build_baseline "$baseline"
+	fi
+	;;
+esac
+
 # Each hollow node needs file descriptors on both ends of its connection.
 ulimit -n "$(ulimit -H -n)"
 # The path is absolute, because it is used inside the hosts.

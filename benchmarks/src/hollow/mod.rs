@@ -6,7 +6,7 @@
 mod instant_worker;
 mod run;
 
-pub use run::{Cost, RunReport, Scenario, run};
+pub use run::{Cost, RunReport, Scenario, measure_node_down, run};
 
 use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
@@ -14,6 +14,7 @@ use instant_worker::InstantWorker;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use swarm_agent::{
     executor::fake::FakeEngine,
+    identity::manager_requests,
     network::NetworkConfig,
     session::{Session, SessionState, TaskWorker, TlsDialer},
     worker::{WorkerConfig, WorkerHandle},
@@ -49,6 +50,8 @@ pub struct HollowNodes {
 }
 
 struct Node {
+    hostname: String,
+    dialer: Arc<TlsDialer>,
     state: watch::Receiver<SessionState>,
     network_config_rx: watch::Receiver<NetworkConfig>,
     _stop: tokio_util::sync::DropGuard,
@@ -95,6 +98,14 @@ impl HollowNodes {
         Ok(())
     }
 
+    /// Ends the session of one node, and makes it leave the cluster through the manager at `addr`. Returns its host name.
+    async fn leave_one(&mut self, addr: SocketAddr) -> Result<String> {
+        let Node { hostname, dialer, .. } = self.nodes.pop().context("no node is left")?;
+        let roots = dialer.roots.borrow().clone();
+        manager_requests::leave(&addr.to_string(), Arc::clone(&dialer.identity), &roots).await?;
+        Ok(hostname)
+    }
+
     /// Counts the nodes that have an open session.
     #[must_use]
     pub fn open(&self) -> usize {
@@ -136,7 +147,7 @@ impl Node {
         let NodeIdentity { issued, credentials, roots } = identity;
         let node_id = issued.node_id;
         let description = NodeDescription {
-            hostname,
+            hostname: hostname.clone(),
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
             resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
             ..NodeDescription::default()
@@ -147,7 +158,10 @@ impl Node {
         let (description, description_seen) = watch::channel(Some(description));
         let state = Arc::new(watch::Sender::new(SessionState::default()));
         let stop = CancellationToken::new();
+        let dialer = Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen });
         let node = Self {
+            hostname,
+            dialer: Arc::clone(&dialer),
             state: state.subscribe(),
             network_config_rx,
             _stop: stop.clone().drop_guard(),
@@ -164,7 +178,7 @@ impl Node {
             log_subscriptions_tx: None,
             stream_calls_tx: None,
             image_server: None,
-            dialer: Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen }),
+            dialer,
             managers: managers_seen,
             hint_rx: None,
             stored_fallback_addrs: vec![],

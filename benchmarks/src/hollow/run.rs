@@ -1,5 +1,5 @@
 //! Measures one run: the nodes join, a service starts, its tasks are listed, a node changes, a manager restarts, and the service is
-//! removed.
+//! removed. A separate run measures nodes that go down.
 
 use super::{HollowNodes, NodeKind};
 use crate::{
@@ -23,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const IDLE: Duration = Duration::from_secs(5);
 /// Linux counts CPU time in hundredths of a second, so a single change is too small to measure.
 const NODE_CHANGES: u32 = 1000;
+/// Fewer than half of the smallest cluster.
+const NODES_DOWN: u32 = 40;
 /// The removal watches this many nodes. Listing the tasks of one costs the same in a cluster of any size.
 const SAMPLED_NODES: usize = 20;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -41,6 +43,8 @@ pub struct RunReport {
     pub join: Cost,
     /// From the creation of the service until all tasks were reported running.
     pub start: Cost,
+    /// The CPU time of all managers after that, without their idle use. It includes a postponed snapshot.
+    pub cpu_after_start: Duration,
     /// The CPU time of this process, which runs the nodes, while the tasks started.
     pub cpu_nodes: Duration,
     /// The peak resident memory of the largest manager until all tasks ran, in bytes.
@@ -67,15 +71,7 @@ pub struct Cost {
 /// Runs the tasks on hollow nodes with three managers from `bin_dir`. `progress` receives status lines.
 pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) -> Result<RunReport> {
     let Scenario { nodes, tasks, kind } = scenario;
-    let mut managers = Managers::start_build(bin_dir, 3).await?;
-    // Real nodes have their own CPUs. These would miss their heartbeats while the managers are busy.
-    managers.members().iter().try_for_each(Manager::reset_priority)?;
-    if kind == NodeKind::SessionOnly {
-        // On a network, each node holds the addresses of all nodes. For 5,000 nodes in one process that takes gigabytes.
-        let (status, _) =
-            Api::connect(&managers.leader().await?.socket()).await?.send(Method::DELETE, "/networks/ingress", Vec::new()).await?;
-        ensure!(status.is_success(), "could not remove the ingress network: {status}");
-    }
+    let mut managers = start_managers(bin_dir, kind).await?;
     let (hollow, join) = measure(&managers, HollowNodes::join(&managers, nodes, kind)).await?;
     progress(&format!("{nodes} nodes have sessions: {join:.1?}"));
     let leader = managers.leader().await?.socket();
@@ -84,13 +80,7 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
     let (cpu_nodes, rss_running) = (ResourceUsage::of(std::process::id())?.cpu - own_before, rss_max(&managers)?);
     progress(&format!("{tasks} tasks run: {start:.1?}, {rss_running} bytes"));
 
-    // The first period may include the snapshot that the tasks caused.
-    let mut cpu_idle = f64::MAX;
-    for _ in 0..2 {
-        let cpu_before = cpu(&managers)?;
-        tokio::time::sleep(IDLE).await;
-        cpu_idle = cpu_idle.min((cpu(&managers)? - cpu_before).as_secs_f64() / IDLE.as_secs_f64());
-    }
+    let (cpu_idle, cpu_after_start) = measure_idle(&managers).await?;
     ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
     let ((), changes) = measure(&managers, change_node(&leader)).await?;
     let cpu_node_change = changes.cpu.saturating_sub(changes.time.mul_f64(cpu_idle)) / NODE_CHANGES;
@@ -103,7 +93,72 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
     progress(&format!("a follower has restarted: {restart:.1?}"));
     let ((), removal) = measure(&managers, remove_service(&leader, nodes)).await?;
     progress(&format!("all tasks are removed: {removal:.1?}"));
-    Ok(RunReport { scenario, join, start, cpu_nodes, rss_running, rss_listed, cpu_idle, cpu_node_change, restart, removal })
+    Ok(RunReport {
+        scenario,
+        join,
+        start,
+        cpu_after_start,
+        cpu_nodes,
+        rss_running,
+        rss_listed,
+        cpu_idle,
+        cpu_node_change,
+        restart,
+        removal,
+    })
+}
+
+/// Returns the CPU time of all managers for one node that goes down, until its tasks run elsewhere, without their idle use. The nodes leave
+/// the cluster, because a lost node is down only after three seconds.
+pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: Scenario) -> Result<Duration> {
+    let managers = start_managers(bin_dir, kind).await?;
+    let mut hollow = HollowNodes::join(&managers, nodes, kind).await?;
+    let leader = managers.leader().await?;
+    let socket = leader.socket();
+    start_service(&socket, tasks, &|_| {}).await?;
+    let (cpu_idle, _) = measure_idle(&managers).await?;
+    let mut api = Api::connect(&socket).await?;
+    let take_nodes_down = async {
+        for _ in 0..NODES_DOWN {
+            let (hostname, started_at) = (hollow.leave_one(leader.addr()).await?, Instant::now());
+            let desired = format!("/tasks?filters=%7B%22node%22%3A%5B%22{hostname}%22%5D%2C%22desired-state%22%3A%5B%22running%22%5D%7D");
+            loop {
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
+                if count_tasks(&socket, &desired).await? == 0 && count_running(&mut api).await? == tasks as u64 {
+                    break;
+                }
+                ensure!(started_at.elapsed() < TIMEOUT, "the tasks of {hostname} do not run elsewhere after {TIMEOUT:?}");
+            }
+        }
+        Ok(())
+    };
+    let ((), cost) = measure(&managers, take_nodes_down).await?;
+    Ok(cost.cpu.saturating_sub(cost.time.mul_f64(cpu_idle)) / NODES_DOWN)
+}
+
+async fn start_managers(bin_dir: &Path, kind: NodeKind) -> Result<Managers> {
+    let managers = Managers::start_build(bin_dir, 3).await?;
+    // Real nodes have their own CPUs. These would miss their heartbeats while the managers are busy.
+    managers.members().iter().try_for_each(Manager::reset_priority)?;
+    if kind == NodeKind::SessionOnly {
+        // On a network, each node holds the addresses of all nodes. For 5,000 nodes in one process that takes gigabytes.
+        let (status, _) =
+            Api::connect(&managers.leader().await?.socket()).await?.send(Method::DELETE, "/networks/ingress", Vec::new()).await?;
+        ensure!(status.is_success(), "could not remove the ingress network: {status}");
+    }
+    Ok(managers)
+}
+
+/// Returns the cores that the idle managers use, and the CPU time that they need beyond that to become idle.
+async fn measure_idle(managers: &Managers) -> Result<(f64, Duration)> {
+    let mut periods = [Duration::ZERO; 2];
+    for used in &mut periods {
+        let cpu_before = cpu(managers)?;
+        tokio::time::sleep(IDLE).await;
+        *used = cpu(managers)? - cpu_before;
+    }
+    let [first, second] = periods;
+    Ok((first.min(second).as_secs_f64() / IDLE.as_secs_f64(), first.abs_diff(second)))
 }
 
 async fn measure<T>(managers: &Managers, step: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
@@ -131,8 +186,7 @@ async fn start_service(socket: &Path, tasks: usize, progress: &impl Fn(&str)) ->
     api.post("/services/create", &service).await?;
     let (started_at, mut reported_at) = (Instant::now(), Instant::now());
     loop {
-        let services = api.get("/v1.41/services?status=true").await?;
-        let running = services[0]["ServiceStatus"]["RunningTasks"].as_u64().unwrap_or(0);
+        let running = count_running(&mut api).await?;
         if running == tasks as u64 {
             return Ok(());
         }
@@ -143,6 +197,10 @@ async fn start_service(socket: &Path, tasks: usize, progress: &impl Fn(&str)) ->
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+async fn count_running(api: &mut Api) -> Result<u64> {
+    Ok(api.get("/v1.41/services?status=true").await?[0]["ServiceStatus"]["RunningTasks"].as_u64().unwrap_or(0))
 }
 
 /// Pauses and activates one node in turn. Its tasks stay where they are.

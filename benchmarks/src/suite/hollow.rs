@@ -6,7 +6,7 @@ use crate::{
     report::Measurement,
     usage::mb,
 };
-use anyhow::Result;
+use anyhow::{Context, Result};
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -24,7 +24,7 @@ const TASKS_PER_NODE: usize = 30;
 const ROUNDS: usize = 3;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
-/// Names a directory with the `swarm-manager` of another build. The curve then measures both builds in turn.
+/// Names a directory with the `swarm-manager` of another build. The curve measures both builds in turn.
 const BASELINE_VARIABLE: &str = "SWARM_BASELINE_DIR";
 
 fn run(_options: Options) -> Result<Vec<Measurement>> {
@@ -36,18 +36,25 @@ fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
 }
 
 fn run_curve(options: Options) -> Result<Vec<Measurement>> {
-    let (bin_dir, baseline_dir) = (swarm_testkit::bin_dir()?, std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from));
+    let bin_dir = swarm_testkit::bin_dir()?;
+    let baseline_dir = std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from);
+    let baseline_dir =
+        baseline_dir.with_context(|| format!("{BASELINE_VARIABLE} is not set; `make bench ROW=curve` builds the baseline"))?;
     let scenario = |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
     let [mut small, mut medium, mut large, mut old_medium, mut old_large] = [const { Vec::new() }; 5];
+    let [mut small_down, mut large_down] = [const { Vec::new() }; 2];
     for _ in 0..if options.quick { 1 } else { ROUNDS } {
         small.push(measure(&bin_dir, scenario(100))?);
         for (nodes, ours, old) in [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)] {
             ours.push(measure(&bin_dir, scenario(nodes))?);
-            match baseline_dir.as_ref().map(|dir| measure(dir, scenario(nodes))).transpose() {
-                Ok(report) => old.extend(report),
+            match measure(&baseline_dir, scenario(nodes)) {
+                Ok(report) => old.push(report),
                 // An earlier build may collapse at this size. The comparison then shows fewer runs.
                 Err(error) => eprintln!("the baseline failed with {nodes} nodes: {error:#}"),
             }
+        }
+        for (nodes, costs) in [(100, &mut small_down), (5000, &mut large_down)] {
+            costs.push(runtime()?.block_on(hollow::measure_node_down(&bin_dir, scenario(nodes)))?);
         }
     }
     let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(|runs| lines(median_run(runs, start_seconds))).collect();
@@ -59,9 +66,16 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
         "ms",
         2.0,
     ));
+    all.push(compare(
+        "CPU per node that goes down, 5000 against 100 nodes",
+        (&large_down, &small_down),
+        |cpu| cpu.as_secs_f64() * 1e3,
+        "ms",
+        2.0,
+    ));
     let against_baseline: [(_, _, _, Figure, _, _); 5] = [
         ("create → all running", &large, &old_large, start_seconds, "s", 1.0 / 5.0),
-        ("CPU per task", &large, &old_large, cpu_per_task, "ms", 1.0 / 4.0),
+        ("CPU per task until the managers are idle", &large, &old_large, cpu_per_task_until_idle, "ms", 1.0 / 4.0),
         ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB", 1.0 / 2.0),
         ("a follower restarts", &large, &old_large, |r| r.restart.time.as_secs_f64(), "s", 1.0 / 3.0),
         ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s", 1.0 / 5.0),
@@ -73,12 +87,15 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
 }
 
 fn measure(bin_dir: &Path, scenario: Scenario) -> Result<RunReport> {
-    // The nodes use all cores, because real nodes would each have their own CPUs.
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(hollow::run(bin_dir, scenario, |what| eprintln!("{}: {what}", bin_dir.display())))
+    runtime()?.block_on(hollow::run(bin_dir, scenario, |what| eprintln!("{}: {what}", bin_dir.display())))
 }
 
-type Figure = fn(&RunReport) -> f64;
+/// The nodes use all cores, because real nodes would each have their own CPUs.
+fn runtime() -> Result<tokio::runtime::Runtime> {
+    Ok(tokio::runtime::Builder::new_multi_thread().enable_all().build()?)
+}
+
+type Figure<Run = RunReport> = fn(&Run) -> f64;
 
 fn start_seconds(report: &RunReport) -> f64 {
     report.start.time.as_secs_f64()
@@ -89,15 +106,20 @@ fn cpu_per_task(report: &RunReport) -> f64 {
     report.start.cpu.as_secs_f64() * 1000.0 / report.scenario.tasks as f64
 }
 
+/// In milliseconds.
+fn cpu_per_task_until_idle(report: &RunReport) -> f64 {
+    (report.start.cpu + report.cpu_after_start).as_secs_f64() * 1000.0 / report.scenario.tasks as f64
+}
+
 /// Of two runs in the middle, returns the better one.
-fn median_run(runs: &[RunReport], figure: Figure) -> &RunReport {
+fn median_run<Run>(runs: &[Run], figure: Figure<Run>) -> &Run {
     let mut sorted = Vec::from_iter(runs);
     sorted.sort_by(|a, b| figure(a).total_cmp(&figure(b)));
     sorted[(sorted.len() - 1) / 2]
 }
 
-fn compare(label: &str, (ours, other): (&[RunReport], &[RunReport]), figure: Figure, unit: &str, ratio_max: f64) -> Measurement {
-    let text = |runs: &[RunReport]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
+fn compare<Run>(label: &str, (ours, other): (&[Run], &[Run]), figure: Figure<Run>, unit: &str, ratio_max: f64) -> Measurement {
+    let text = |runs: &[Run]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
     let figures = format!("{} against {} {unit}", text(ours), text(other));
     let (ours, other) = (figure(median_run(ours, figure)), figure(median_run(other, figure)));
     Measurement {
@@ -126,7 +148,7 @@ pub fn lines(report: &RunReport) -> Vec<Measurement> {
             reached: has_target.then_some(start.time <= RUNNING_MAX && report.rss_listed <= RSS_MAX),
             ..line("create → all running", running)
         },
-        line("idle", format!("{:.2} cores", report.cpu_idle)),
+        line("idle", format!("{:.2} cores, after {} of further CPU time", report.cpu_idle, seconds(report.cpu_after_start))),
         line("a node is paused or activated", format!("managers' CPU {} µs", report.cpu_node_change.as_micros())),
         line("a client lists all tasks", format!("largest manager {}", mb(report.rss_listed))),
         line("a follower restarts", format!("{}, its CPU {}", seconds(report.restart.time), seconds(report.restart.cpu))),
