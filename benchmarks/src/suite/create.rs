@@ -1,7 +1,7 @@
 //! Measures the time from creating a service until all its tasks run on three hosts. Compares this project with Docker Swarm and with the
 //! engines alone.
 //!
-//! Each figure is the median of [`ROUNDS`] rounds. The three are measured in turn, so that other load affects them equally.
+//! Each figure is a median. The three are measured in turn, so that other load affects them equally.
 
 use crate::benchmark::{Benchmark, Options, median, millis, ratio_to_docker};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -21,6 +21,8 @@ const COUNTS: [usize; 3] = [1, 10, 30];
 /// The engines need up to a fifth more time in one round than in the next.
 const ROUNDS: usize = 7;
 const ROUNDS_QUICK: usize = 1;
+/// A round measures both orchestrators this often with ten replicas. The median of seven varies by more than the margin of their target.
+const PAIRS_WITH_TEN: usize = 4;
 /// The target, as a multiple of the time of the engines alone.
 const RATIO_MAX: f64 = 1.15;
 /// The target for ten replicas, as a multiple of the time of Docker Swarm.
@@ -43,10 +45,17 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
             let tries = ALONE_CONCURRENCY.iter().map(|c| engines_alone(&cluster, count, *c));
             alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("nothing was measured")?);
-            if !options.quick {
-                theirs.push(service(count, |request| cluster.host(1).docker_api(request), &cluster)?);
+            for _ in 0..if count == 10 && !options.quick { PAIRS_WITH_TEN } else { 1 } {
+                // The order alternates, because the engines still clean up after the previous measurement.
+                let is_docker_first = ours.len() % 2 == 0;
+                for is_docker in [is_docker_first, !is_docker_first] {
+                    if !is_docker {
+                        ours.push(service(count, |request| cluster.api(1, request), &cluster)?);
+                    } else if !options.quick {
+                        theirs.push(service(count, |request| cluster.host(1).docker_api(request), &cluster)?);
+                    }
+                }
             }
-            ours.push(service(count, |request| cluster.api(1, request), &cluster)?);
         }
         let (alone, ours) = (median(&alone), median(&ours));
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
