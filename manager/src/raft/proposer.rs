@@ -226,7 +226,7 @@ mod tests {
         sizes: &[usize],
         others: usize,
     ) -> (usize, Duration) {
-        let _callers = vec![Arc::downgrade(&collector.callers); sizes.len() + others];
+        let _callers: Vec<_> = (0..sizes.len() + others).map(|_| Arc::downgrade(&collector.callers)).collect();
         sizes.iter().for_each(|changes| assert!(queue.try_send(queued(*changes)).is_ok()));
         let started_at = Instant::now();
         (collector.collect().await.expect("the queue is open").len(), started_at.elapsed())
