@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use swarm_planner::{CHANGES_PER_PASS_MAX, Planner};
-use swarm_types::{ServiceSpec, TaskState, UpdateConfig};
+use swarm_types::{FailureAction, ServiceSpec, TaskState, UpdateConfig};
 
 const TWO_HOURS: i64 = 2 * 3600;
 
@@ -138,4 +138,17 @@ fn time_without_a_leader_does_not_count_against_a_drain() {
     assert_eq!(world.step(), "");
     world.advance(600);
     assert_eq!(world.step(), "stop web.2 on n2\n");
+}
+
+#[test]
+fn time_without_a_leader_does_not_count_against_the_progress_deadline() {
+    let roll_back = |spec: &mut ServiceSpec| {
+        spec.update_config = Some(UpdateConfig { failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() });
+    };
+    let mut world = World::with_nodes(1).service_with("web", 1, roll_back).settled();
+    world.image("web", "image:2");
+    world.step();
+    world.elect_leader_after(1200);
+    world.settle_for(60);
+    assert_eq!(world.update_status("web"), "completed: update completed");
 }

@@ -539,17 +539,6 @@ fn the_default_monitor_covers_the_health_check() {
 }
 
 #[test]
-fn time_without_a_leader_does_not_count_against_the_deadline() {
-    let edit = configure(|c| c.failure_action = Some(FailureAction::Rollback));
-    let mut world = World::with_nodes(1).service_with("web", 1, edit).settled();
-    world.image("web", "image:2");
-    world.step();
-    world.elect_leader_after(1200);
-    world.settle_for(60);
-    assert_eq!(world.update_status("web"), "completed: update completed");
-}
-
-#[test]
 fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
     let mut world = World::with_nodes(5).service_with("web", 3, host_port(80)).settled();
     assert_eq!(world.newest("web.3").node_id, Some(world.node_id("n3")));
