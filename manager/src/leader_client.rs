@@ -20,7 +20,7 @@ use std::{
 };
 use swarm_protocol::{
     DiagnoseRequest, EndpointsRemoved, ErrorCode, LeaderMessage, LeaderResponse, LogSubscription, LogSubscriptionRelay,
-    images::{ImageQuery, ImageRequest, ImageSearch},
+    images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
     paths,
 };
@@ -33,8 +33,8 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const HAS_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than a manager waits for its nodes, and shorter than the requesting node waits.
-const IMAGE_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for another manager to return the result of its search for an image.
+const IMAGE_RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct LeaderClient {
     store: Store,
@@ -217,20 +217,20 @@ impl StreamLink for LeaderClient {
         })
     }
 
-    fn find_image<'a>(&'a self, query: &'a ImageQuery) -> BoxFuture<'a, ImageSearch> {
+    fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch> {
         let searches = self.store.peers().into_iter().map(|manager| async move {
             if let Some(dispatcher) = self.dispatcher.get().filter(|_| manager.node_id == self.node_id) {
-                return dispatcher.find_image(query).await;
+                return dispatcher.find_image(request).await;
             }
-            self.peers.call(&manager.addr, paths::DISPATCH_FIND_IMAGE, query).await.unwrap_or_else(|error| {
+            self.peers.call(&manager.addr, paths::DISPATCH_FIND_IMAGE, request).await.unwrap_or_else(|error| {
                 tracing::debug!(manager = %manager.node_id, error = crate::chain(&error), "could not search a manager's nodes for an image");
                 ImageSearch::default()
             })
         });
         Box::pin(crate::dispatcher::collect_sources(
-            query,
+            &request.query,
             futures_util::stream::FuturesUnordered::from_iter(searches),
-            IMAGE_SEARCH_TIMEOUT,
+            request.time_limit + IMAGE_RELAY_TIMEOUT,
         ))
     }
 

@@ -53,7 +53,7 @@ fn containers_are_spread(cluster: &Cluster) -> Result<()> {
     sh(cluster, "docker rename app-a app-b")?.fails_with("is already in use by container")?;
     // A worker does not decide what the image of a registry is.
     cluster.host(2).docker(&["tag", "shop", "localhost:1/shop"])?.ok()?;
-    sh(cluster, "docker run $(on h1) localhost:1/shop")?.fails_with("no suitable node")?;
+    sh(cluster, "docker run --pull never localhost:1/shop")?.fails_with("No such image")?;
     // A new build replaces the copies of the other nodes.
     build(cluster, 2, "shop", 2)?;
     for client in ["$DOCKER", "docker"] {
@@ -170,6 +170,7 @@ fn objects_of_all_nodes_count(cluster: &Cluster) -> Result<()> {
     let remove = "docker rmi mail >/dev/null; docker images --format '{{.Tag}}' mail | cut -c 1-6 | sort -u";
     expect_stdout(sh(cluster, &format!("docker network rm green; {remove}"))?, "green")?;
     build(cluster, 2, "mail", 2)?;
+    sh(cluster, "docker run --rm $(on h1) mail cat /version")?.ok()?;
     let script = format!("docker service create -d --name mail --replicas 0 mail >/dev/null; {remove}; docker service rm mail");
     expect_stdout(sh(cluster, &script)?, "pinned\nmail")
 }

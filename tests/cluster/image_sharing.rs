@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, Cluster, Host, Output, Request, Testbed, run_with_timeout};
+use swarm_testkit::{AgentOptions, Cluster, Host, Output, Testbed, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
 use swarm_tests::services::{remove, service, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
@@ -11,26 +11,43 @@ use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, tex
 use crate::registry::{self, Registry};
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("a build on a worker runs everywhere, rolls and rolls back", |cluster| builds_run_everywhere(cluster, 2, "shop")),
-    ("a build in the containerd store runs everywhere", |cluster| builds_run_everywhere(cluster, 3, "cart")),
+    ("a worker does not choose the image of another node", workers_do_not_choose_images),
+    ("a prune keeps the tag and the service", a_prune_keeps_the_tag),
+    ("a build on a manager runs everywhere, rolls and rolls back", |cluster| builds_run_everywhere(cluster, 1, "shop")),
+    ("a build on a worker with the containerd store runs everywhere", |cluster| {
+        trusting_workers(cluster, |cluster| builds_run_everywhere(cluster, 3, "cart"))
+    }),
     ("clients that do not pin", unpinned_tags_are_fetched),
     ("the settings limit the sources", settings_limit_the_sources),
-    ("one node pulls for all", one_node_pulls),
-    ("a transfer survives a killed manager and a lost source", transfers_survive_faults),
-    ("the newest build counts, also while its node is away", the_newest_build_counts),
+    ("a manager pulls for all", one_node_pulls),
+    ("a transfer survives a killed manager and a lost source", |cluster| trusting_workers(cluster, transfers_survive_faults)),
+    ("the newest build counts, also while its node is away", |cluster| trusting_workers(cluster, the_newest_build_counts)),
     ("old images are removed", old_images_are_removed),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let with_managers = || Cluster::formed(3, 1);
     vec![
-        Scenario::new("image sharing", CheckOrder::Independent, set_up, CHECKS),
+        Scenario::new("image sharing", CheckOrder::Independent, with_default_settings, CHECKS),
         Scenario::new("image sharing among managers", CheckOrder::Independent, with_managers, &[("the leader dies", the_leader_dies)]),
     ]
 }
 
-/// Each agent has the default sockets and an empty configuration file.
+/// Returns a cluster in which the builds of workers count.
 pub(crate) fn set_up() -> Result<Cluster> {
+    let cluster = with_default_settings()?;
+    swarm_stdout(&cluster, "update --image-sharing=on")?;
+    Ok(cluster)
+}
+
+fn trusting_workers(cluster: &Cluster, check: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
+    swarm_stdout(cluster, "update --image-sharing=on")?;
+    let result = check(cluster);
+    result.and(swarm_stdout(cluster, "update --image-sharing=managers").map(drop))
+}
+
+/// Each agent has the default sockets and an empty configuration file.
+fn with_default_settings() -> Result<Cluster> {
     let binaries =
         crate::newer_engine::fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
     let testbed = Testbed::up(3)?;
@@ -55,7 +72,7 @@ pub(crate) fn build(cluster: &Cluster, number: u8, name: &str, version: u32) -> 
         if [ ! -e Dockerfile ]; then
             cp "$(command -v busybox)" root/bin/; for applet in sh sleep cat; do ln -s busybox root/bin/$applet; done
             head -c 3000000 /dev/urandom >root/a; head -c 3000000 /dev/urandom >b
-            printf 'FROM scratch\nCOPY root /\nCOPY b /\nSTOPSIGNAL KILL\nCMD ["/bin/sleep", "infinity"]\nCOPY version /\n' >Dockerfile
+            printf 'FROM scratch\nCOPY root /\nCOPY b /\nLABEL build={name}\nSTOPSIGNAL KILL\nCMD ["/bin/sleep", "infinity"]\nCOPY version /\n' >Dockerfile
         fi
         DOCKER_BUILDKIT=0 $NEW_DOCKER build --quiet --tag {name} ."#
     );
@@ -119,38 +136,92 @@ fn builds_run_everywhere(cluster: &Cluster, builder: u8, name: &str) -> Result<(
 
 /// Client libraries never pin, and the docker CLI 29 does not pin an update.
 fn unpinned_tags_are_fetched(cluster: &Cluster) -> Result<()> {
-    build(cluster, 2, "plain", 1)?;
+    build(cluster, 1, "plain", 1)?;
     create_service(cluster, 1, &service_spec("plain", "plain", 3))?;
     wait_for_version(cluster, "plain", 3, 1)?;
     for version in [2, 3] {
-        build(cluster, 2, "plain", version)?;
-        let mut stored = service(cluster, "plain")?;
-        stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "plain:latest".into();
-        stored["Spec"]["UpdateConfig"] = serde_json::json!({"Parallelism": 0});
-        let request = Request::post(&format!("/services/plain/update?version={}", stored["Version"]["Index"]), &stored["Spec"]);
-        cluster.api(1, &request.header("User-Agent", "Docker-Client/29.5.2 (linux)"))?.ok()?;
+        build(cluster, 1, "plain", version)?;
+        registry::update_like_docker_29(cluster, "plain", "plain:latest", "")?;
         wait_for_version(cluster, "plain", 3, version)?;
     }
     remove(cluster, &["plain"])
 }
 
+fn workers_do_not_choose_images(cluster: &Cluster) -> Result<()> {
+    let on_cluster = |command: &str| sh(cluster, 1, &format!("DOCKER_HOST=unix:///run/swarm/cluster.sock $NEW_DOCKER {command}"));
+    let create = |name: &str, host: &str, image: &str| {
+        swarm_stdout(
+            cluster,
+            &format!("service create -d --name {name} --restart-condition none --constraint node.hostname=={host} {image}"),
+        )
+    };
+    build(cluster, 1, "pay", 1)?;
+    create("pay", "h2", "pay")?;
+    wait_for_version(cluster, "pay", 1, 1)?;
+    build(cluster, 2, "evil", 666)?;
+    create("evil", "h1", "evil")?;
+    wait_for_error(cluster, "evil", "--image-sharing is not on, and only the worker h2 has the image evil:latest")?;
+    on_cluster("run evil true")?.fails_with("--image-sharing is not on")?;
+
+    // The worker is the only source of the digest, and offers another image under it.
+    let pinned = image_of(cluster, "pay")?;
+    let hex = pinned.rsplit(':').next().unwrap_or_default();
+    sh(cluster, 2, &format!("$DOCKER tag evil pay:pinned-{hex}; $DOCKER tag evil localhost:1/pay"))?.ok()?;
+    sh(cluster, 1, "$DOCKER rmi -f $($DOCKER images -q pay)")?.ok()?;
+    on_cluster(&format!("run --pull never --label com.docker.swarm.constraints=node.hostname==h1 pay@sha256:{hex} cat /version"))?
+        .fails_with("No such image")?;
+    create("copy", "h1", &pinned)?;
+    wait_for_error(cluster, "copy", "fetch from h2 failed: the source offers another image")?;
+    swarm_stdout(cluster, "service update -d --image pay pay")?;
+    ensure!(image_of(cluster, "pay")? == "pay:latest", "the worker chose the digest");
+    trusting_workers(cluster, |cluster| {
+        create("private", "h1", "localhost:1/pay")?;
+        wait_for_error(cluster, "private", "No such image: localhost:1/pay")?;
+        on_cluster("run --pull never localhost:1/pay true")?.fails_with("No such image").map(drop)
+    })?;
+    expect_stdout(sh(cluster, 1, "$DOCKER images -q -f label=build=evil")?, "")?;
+    remove(cluster, &["pay", "evil", "copy", "private"])
+}
+
+fn a_prune_keeps_the_tag(cluster: &Cluster) -> Result<()> {
+    let check = |builder: u8, name: &str| {
+        let stack = serde_json::json!({"services": {"app": {"image": name, "deploy": {"mode": "global"}}}});
+        let deploy = || sh(cluster, 1, &format!("echo '{stack}' | $NEW_DOCKER stack deploy --detach -c - {name}"))?.ok();
+        let service = format!("{name}_app");
+        build(cluster, builder, name, 1)?;
+        deploy()?;
+        wait_for_version(cluster, &service, 3, 1)?;
+        let pinned = image_of(cluster, &service)?;
+        cluster.host(builder).docker(&["image", "prune", "-af", "--filter", &format!("label=build={name}")])?.ok()?;
+        expect_stdout(sh(cluster, builder, &format!("$DOCKER images --format '{{{{.Tag}}}}' {name}"))?, "latest")?;
+        expect_stdout(
+            sh(cluster, builder, &format!("$DOCKER ps -f name={service} --format '{{{{.Image}}}}'"))?,
+            &format!("{name}:latest"),
+        )?;
+        // The builder still finds the image by its digest.
+        swarm_stdout(cluster, &format!("service update --force --update-parallelism 0 --update-monitor 1ms {service}"))?;
+        // The pin also outlives the tag.
+        cluster.host(builder).docker(&["rmi", "--force", name])?.ok()?;
+        deploy()?;
+        ensure!(image_of(cluster, &service)? == pinned, "the deployment dropped the pin");
+        remove(cluster, &[&service])
+    };
+    check(1, "kiosk")?;
+    trusting_workers(cluster, |_| check(3, "stall"))
+}
+
 fn settings_limit_the_sources(cluster: &Cluster) -> Result<()> {
-    build(cluster, 2, "untrusted", 1)?;
     build(cluster, 1, "trusted", 1)?;
-    for (setting, image) in [("managers", "untrusted"), ("off", "trusted")] {
-        swarm_stdout(cluster, &format!("update --image-sharing={setting}"))?;
-        // Docker's client does not know the setting, and must not reset it.
-        let script = format!(
-            "$DOCKER swarm update --task-history-limit 4; $DOCKER service create -d --name {image} --constraint node.hostname==h3 {image}"
-        );
-        let created = sh(cluster, 1, &script)?;
-        ensure!(created.stderr.contains("could not be accessed on a registry"), "{created}");
-        wait_for_error(cluster, image, &format!("No such image: {image}:latest"))?;
-    }
+    swarm_stdout(cluster, "update --image-sharing=off")?;
+    // Docker's client does not know the setting, and must not reset it.
+    let script =
+        "$DOCKER swarm update --task-history-limit 4; $DOCKER service create -d --name trusted --constraint node.hostname==h3 trusted";
+    let created = sh(cluster, 1, script)?;
+    ensure!(created.stderr.contains("could not be accessed on a registry"), "{created}");
+    wait_for_error(cluster, "trusted", "No such image: trusted:latest")?;
     swarm_stdout(cluster, "update --image-sharing=managers")?;
     wait_for_version(cluster, "trusted", 1, 1)?;
-    swarm_stdout(cluster, "update --image-sharing=on")?;
-    remove(cluster, &["untrusted", "trusted"])
+    remove(cluster, &["trusted"])
 }
 
 fn one_node_pulls(cluster: &Cluster) -> Result<()> {
@@ -223,6 +294,7 @@ fn transfers_survive_faults(cluster: &Cluster) -> Result<()> {
 
 /// The worker builds, a follower creates the service, and the other follower runs it.
 fn the_leader_dies(cluster: &Cluster) -> Result<()> {
+    swarm_stdout(cluster, "update --image-sharing=on")?;
     build(cluster, 4, "far", 1)?;
     throttle(cluster, 4, true)?;
     sh(cluster, 2, "$SWARM service create -d --name far --restart-condition none --constraint node.hostname==h3 far")?.ok()?;

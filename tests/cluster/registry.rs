@@ -18,6 +18,8 @@ const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0
 /// `me:` and the password in base64. The password encodes differently in standard and URL-safe base64.
 const LOGIN: &str = "bWU6c2VjcmV0P34=";
 const PASSWORD: &str = "secret?~";
+/// `{"username":"me","password":"secret?~"}`
+const AUTH_HEADER: &str = "eyJ1c2VybmFtZSI6Im1lIiwicGFzc3dvcmQiOiJzZWNyZXQ_fiJ9";
 /// The host that runs the tasks. The registry is on the first host.
 const WORKER: u8 = 2;
 
@@ -159,7 +161,7 @@ fn without_credentials(cluster: &Cluster) -> Result<()> {
     cluster.until("a task that reports the reason", TIMEOUT, || {
         let tasks = cluster.tasks("denied")?;
         let err = tasks.first().and_then(|task| text_at(task, "/Status/Err")).unwrap_or_default();
-        ensure!(err.starts_with(&format!("No such image: {image} (pull failed: ")) && err.contains("no basic auth credentials"), "{err:?}");
+        ensure!(err.starts_with(&format!("no basic auth credentials: No such image: {image} (pull failed: ")), "{err:?}");
         Ok(())
     })?;
     remove(cluster, &["denied"])
@@ -202,7 +204,34 @@ fn with_the_docker_client(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("dockers", 1, TIMEOUT)?;
     let pinned = text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
+    // The agent pins for the client that does not, also after the tag has moved.
+    let stored_image =
+        || Ok::<_, anyhow::Error>(text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default());
+    let (moving, mut digests) = (self::image(cluster, "moving"), Vec::new());
+    for build in [SLEEP, swarm_testkit::WEB_1] {
+        cluster
+            .host(1)
+            .sh(&format!(
+                "export DOCKER_HOST={}; docker tag {build} {moving} && docker --config {config} push {moving} && docker rmi {moving}",
+                cluster.host(1).docker_url()
+            ))?
+            .ok()?;
+        update_like_docker_29(cluster, "dockers", &moving, AUTH_HEADER)?;
+        digests.push(stored_image()?.strip_prefix(&format!("{moving}@")).context("the update has no digest")?.to_owned());
+    }
+    ensure!(digests[0] != digests[1], "{digests:?}");
+    let response = update_like_docker_29(cluster, "dockers", &moving, "")?;
+    ensure!(response.contains("could not be accessed on a registry"), "{response}");
     remove(cluster, &["dockers"])
+}
+
+/// Sends the request of `docker service update --image`, which has no digest from version 29 on. Returns the response.
+pub(crate) fn update_like_docker_29(cluster: &Cluster, name: &str, image: &str, auth: &str) -> Result<String> {
+    let mut stored = service(cluster, name)?;
+    stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+    stored["Spec"]["UpdateConfig"] = json!({"Parallelism": 0});
+    let request = Request::post(&format!("/services/{name}/update?version={}", stored["Version"]["Index"]), &stored["Spec"]);
+    cluster.api(1, &request.header("User-Agent", "Docker-Client/29.5.2 (linux)").header("X-Registry-Auth", auth))?.ok()
 }
 
 fn with_a_credential_helper(cluster: &Cluster) -> Result<()> {
@@ -253,9 +282,7 @@ fn distribution(cluster: &Cluster) -> Result<()> {
     let denied = cluster.api(1, &Request::get(&path))?;
     let engine = cluster.host(1).docker_api(&Request::get(&path))?;
     ensure!(denied.status == engine.status && denied.status >= 400, "{denied} and {engine}");
-    // {"username":"me","password":"secret?~"}
-    let auth = "eyJ1c2VybmFtZSI6Im1lIiwicGFzc3dvcmQiOiJzZWNyZXQ_fiJ9";
-    let response = cluster.api(1, &Request::get(&path).header("X-Registry-Auth", auth))?.json()?;
+    let response = cluster.api(1, &Request::get(&path).header("X-Registry-Auth", AUTH_HEADER))?.json()?;
     let digest = text_at(&response, "/Descriptor/digest").unwrap_or_default();
     ensure!(digest.starts_with("sha256:"), "{response}");
     Ok(())

@@ -143,11 +143,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>> {
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
         Box::pin(async move {
             let mut state = self.connect()?;
             state.images_need_credentials &= config.registry_auth.is_none();
-            Ok(state.images_need_credentials.then(|| "unauthorized".to_owned()))
+            Ok(state.images_need_credentials.then(|| super::PullFailure::new("unauthorized".to_owned())))
         })
     }
 

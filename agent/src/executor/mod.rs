@@ -11,10 +11,12 @@ pub mod container_config;
 pub mod docker;
 pub mod fake;
 pub mod files;
+mod pull_failure;
 
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
 pub use docker::DockerExecutor;
 pub use files::{FilesError, TaskFile, task_files};
+pub use pull_failure::PullFailure;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
@@ -46,7 +48,7 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Pulls or fetches the image if necessary. Returns the reason of a failed pull, which matters only if `create` finds no image. Dropping the
     /// future cancels the pull.
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>>;
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<PullFailure>>;
 
     /// Describes the transfer that [`Executor::ensure_image`] waits for, if there is one.
     fn image_progress(&self, _config: &ContainerConfig) -> Option<String> {

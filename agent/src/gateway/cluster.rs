@@ -32,7 +32,7 @@ use hyper::body::Incoming;
 use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use swarm_protocol::{
-    images::{ImageName, SearchKind},
+    images::{ImageList, ImageName, SearchKind},
     node_stream::{AccessRecord, NodeSummary},
     paths,
 };
@@ -219,6 +219,8 @@ impl Gateway {
             if tags().filter(|tag| ImageName::from_agent_tag(tag).is_none()).eq([name.to_string()]) {
                 // A node may list anything.
                 copies.extend(tags().filter_map(ImageName::from_agent_tag).filter(|copy| copy.repository() == name.repository()));
+                // The builder has no tag of the agent if the id is the digest of the config.
+                copies.extend(image["Id"].as_str().and_then(|id| ImageName::parse(&format!("{}@{id}", name.repository()))));
             }
         }
         let Some(images) = self.images.as_ref().filter(|_| !copies.is_empty()) else { return Ok(()) };
@@ -227,12 +229,30 @@ impl Gateway {
         })?;
         for copy in unneeded {
             let target = removal.at(format!("/images/{}", copy.agent_tag())).with_query(&removal.query);
-            self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await?;
+            match self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await {
+                Err(error) if error.status != StatusCode::NOT_FOUND => return Err(error),
+                _ => {}
+            }
         }
         Ok(())
     }
 
+    /// Keeps the name of an image from a node that does not have it.
+    async fn check_image_is_on(&self, node: &NodeSummary, request: MergedRequest, target: &Target) -> Result<(), ApiError> {
+        let image = target.path.strip_prefix("/images/").filter(|_| request.names_one_object() && !self.is_this_node(node.id));
+        let Some(image) = image else { return Ok(()) };
+        let image = image.strip_suffix("/json").filter(|_| request == MergedRequest::Inspection).unwrap_or(image);
+        let list = Target::unversioned("/images/json").with_query("?all=1");
+        let list = timeout(NODE_TIMEOUT, self.fetch_from_node(node, Method::GET, &list, Bytes::new())).await;
+        let list = list.map_err(|_| timed_out(NODE_TIMEOUT))??;
+        match parse_success::<ImageList>(&list).ok_or_else(invalid_response)?.id_of(image) {
+            Some(_) => Ok(()),
+            None => Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"))),
+        }
+    }
+
     async fn fetch_part(&self, node: &NodeSummary, request: MergedRequest, method: Method, target: &Target) -> Result<Value, ApiError> {
+        self.check_image_is_on(node, request, target).await?;
         let stream = self.connect_to(node).await?;
         if method != Method::GET {
             let operation = if request == MergedRequest::Prune { "prune" } else { "remove-image" };

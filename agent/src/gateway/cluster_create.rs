@@ -138,22 +138,27 @@ impl Gateway {
         Ok(chosen)
     }
 
-    /// Returns `None` if the image cannot move: sharing is off, the client gave an id, or this host lacks the image of a registry.
+    /// Returns `None` if the image cannot move: sharing is off, the client gave an id, or no node offers it.
     async fn locate_image(&self, image: &str) -> Result<Option<(ImageName, ImageSource)>, ApiError> {
         let (Some(images), Some(name)) = (&self.images, ImageName::parse(image)) else { return Ok(None) };
         let failure = |error| image_failure(&name, &error);
-        let located = images.locate(&name, SearchKind::ForClient).await.map_err(failure)?;
-        let is_foreign = located.as_ref().is_some_and(|(_, source)| !self.is_this_node(source.node));
+        let located = images.locate(&name, SearchKind::ForClient).await;
+        let is_foreign = match &located {
+            Ok(located) => located.as_ref().is_some_and(|(_, source)| !self.is_this_node(source.node)),
+            Err(error) => matches!(error, ImageError::OnlyOnWorker { .. }),
+        };
         // Another node must not decide what the name of a registry's image stands for.
-        if !is_foreign || !(name.has_registry() || self.is_in_registry(&name, &HeaderMap::new()).await) {
-            return Ok(located);
+        if !is_foreign || !(name.has_registry() || self.query_registry(&name, &HeaderMap::new()).await.is_some()) {
+            return located.map_err(failure);
         }
         if images.locate_here(&name).await.map_err(failure)?.is_none() {
             // Compose has found the image in the cluster, and does not pull it. After a failure this host still lacks the image.
             let pull = Target::unversioned("/images/create").with_query(format!("?fromImage={}", percent_encoded(&name.to_string())));
             self.fetch_from_engine(Method::POST, &pull, Bytes::new()).await?;
         }
-        Ok(images.locate_here(&name).await.map_err(failure)?.map(|own| (name.clone(), own)))
+        // A 404 makes the client pull the image with its credentials.
+        let own = images.locate_here(&name).await.map_err(failure)?;
+        Ok(Some((name.clone(), own.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}")))?)))
     }
 
     /// Rejects a new name of a container that another node has.
@@ -172,9 +177,10 @@ impl Gateway {
         let images = self.images.as_ref().expect("the image was located");
         let pinned = match pinned {
             Some(pinned) => pinned,
-            None => images.pin(source.node, name).await.map_err(|error| image_failure(name, &error))?,
+            None => images.pin(source, name).await.map_err(|error| image_failure(name, &error))?,
         };
-        let request = json!(FetchImage { name: pinned.clone() }).to_string();
+        let grant = self.nodes.call_manager(paths::INTERNAL_IMAGE_GRANT, &(node.id, &pinned)).await?;
+        let request = json!(FetchImage { name: pinned.clone(), grant }).to_string();
         let response = self.fetch_from_node(node, Method::POST, &Target::unversioned(FETCH_IMAGE_PATH), request.into()).await?;
         if response.status.is_success() {
             return Ok(pinned);
@@ -267,5 +273,8 @@ fn holders<'a>(survey: &'a ClusterSurvey, object: &HostObject) -> Vec<&'a str> {
 }
 
 fn image_failure(name: &ImageName, error: &ImageError) -> ApiError {
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("could not look for the image {name}: {}", chain(error)))
+    match error {
+        ImageError::OnlyOnWorker { .. } => ApiError::new(StatusCode::CONFLICT, error.to_string()),
+        _ => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("could not look for the image {name}: {}", chain(error))),
+    }
 }

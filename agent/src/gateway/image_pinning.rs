@@ -5,7 +5,9 @@
 
 use super::{
     Gateway, NEWEST, Target, body,
+    cluster::read_json,
     networks::parse_success,
+    node_client::RESPONSE_BYTES_MAX,
     reply::{self, Body},
     status::ApiError,
     target::query_pairs,
@@ -20,7 +22,10 @@ use swarm_protocol::{
     headers,
     images::{ImageName, SearchKind},
 };
-use swarm_types::Platform;
+use swarm_types::{
+    Platform,
+    distribution::{Distribution, unpinned_warning},
+};
 
 const IMAGE_POINTER: &str = "/TaskTemplate/ContainerSpec/Image";
 /// From this major version on, `docker service update --image` does not ask for the digest.
@@ -31,11 +36,8 @@ impl Gateway {
     pub(super) async fn distribution(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let response = self.forward_to_engine(request, target).await?;
         let reference = target.path.strip_prefix("/distribution/").and_then(|rest| rest.strip_suffix("/json")).unwrap_or_default();
-        let Some(name) = self.pinnable(reference).filter(|_| !response.status().is_success()) else { return Ok(response) };
-        let Some((pinned, platform)) = self.pin_to_cluster(&name).await else { return Ok(response) };
-        let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});
-        let platform = json!({"architecture": platform.architecture, "os": platform.os});
-        Ok(reply::json(StatusCode::OK, &json!({"Descriptor": descriptor, "Platforms": [platform]})))
+        let Some(name) = ImageName::parse(reference).filter(|_| !response.status().is_success()) else { return Ok(response) };
+        Ok(self.pin_to_cluster(&name).await.map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
     }
 
     /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose second update would otherwise not roll.
@@ -46,12 +48,12 @@ impl Gateway {
         }
         let (mut head, incoming) = request.into_parts();
         let mut bytes = body::read(incoming).await?;
-        let mut spec: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        if let Some(Value::String(image)) = spec.pointer_mut(IMAGE_POINTER)
-            && let Some(digest) = self.digest_of_changed_image(image, &head.headers, target).await
-        {
-            *image = format!("{image}@{digest}");
-            bytes = spec.to_string().into();
+        let (mut spec, mut warning) = (serde_json::from_slice::<Value>(&bytes).unwrap_or_default(), None);
+        if let Some(name) = self.changed_tag(&spec, target).await {
+            match self.resolve_tag(&name, &head.headers).await {
+                Some(distribution) => bytes = pin_spec(&mut spec, &name, &distribution).to_string().into(),
+                None => warning = Some(unpinned_warning(&name.to_string())),
+            }
         }
         super::manager_client::retain_manager_headers(&mut head.headers);
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
@@ -60,47 +62,70 @@ impl Gateway {
         let mut request = Request::from_parts(head, Full::new(bytes));
         target.manager_uri()?.apply(&mut request);
         let response = backend::send(self.manager.endpoint(), request).await.map_err(|error| self.manager_failure(&error))?;
-        Ok(response.map(|body| body.boxed_unsync()))
+        let response = response.map(|body| body.boxed_unsync());
+        let Some(warning) = warning.filter(|_| response.status().is_success()) else { return Ok(response) };
+        let mut warnings = read_json(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
+        warnings.push(warning.into());
+        Ok(reply::json(StatusCode::OK, &json!({"Warnings": warnings})))
     }
 
-    async fn digest_of_changed_image(&self, image: &str, headers: &HeaderMap, target: &Target) -> Option<String> {
-        let name = self.pinnable(image)?;
+    /// Returns the image of the spec if it has no digest, and differs from the stored one.
+    async fn changed_tag(&self, spec: &Value, target: &Target) -> Option<ImageName> {
+        let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
+        let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
         let stored = self.query_cluster_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?)).await?;
-        parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER).filter(|stored| *stored != image)?;
-        if self.is_in_registry(&name, headers).await {
-            return None;
-        }
-        self.pin_to_cluster(&name).await?.0.digest().map(str::to_owned)
+        (parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)? != image).then_some(name)
     }
 
-    /// Uses the credentials in the headers of the client's request.
-    pub(super) async fn is_in_registry(&self, name: &ImageName, headers: &HeaderMap) -> bool {
+    /// Returns what a client would get from `/distribution`.
+    async fn resolve_tag(&self, name: &ImageName, headers: &HeaderMap) -> Option<Distribution> {
+        match self.query_registry(name, headers).await {
+            None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
+            distribution => distribution,
+        }
+    }
+
+    /// Uses the credentials in the headers of the client's request. Returns `None` after any failure.
+    pub(super) async fn query_registry(&self, name: &ImageName, headers: &HeaderMap) -> Option<Distribution> {
         let mut lookup = Request::get(format!("/distribution/{name}/json")).header(header::HOST, "docker");
         if let Some(auth) = headers.get(swarm_protocol::headers::REGISTRY_AUTH) {
             lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);
         }
-        let lookup = backend::send(self.engine.endpoint(), lookup.body(Full::<Bytes>::default()).expect("the parts are valid")).await;
-        lookup.is_ok_and(|response| response.status().is_success())
+        let engine = self.engine.endpoint();
+        let response = backend::send(engine, lookup.body(Full::<Bytes>::default()).expect("the parts are valid")).await.ok()?;
+        parse_success(&backend::collect(engine, response, RESPONSE_BYTES_MAX).await.ok()?)
     }
 
-    fn pinnable(&self, reference: &str) -> Option<ImageName> {
+    /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to each node, as in Docker.
+    async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
         let is_manager = self.membership.view().manager == ManagerView::Ready;
-        ImageName::parse(reference).filter(|name| is_manager && name.digest().is_none() && !name.has_registry())
-    }
-
-    /// Returns `None` after a failure, which leaves the tag to each node, as in Docker.
-    async fn pin_to_cluster(&self, name: &ImageName) -> Option<(ImageName, Platform)> {
-        let images = self.images.as_ref()?;
+        let images = self.images.as_ref().filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
         let pinned = async {
             // The registry of a pulled image is only unavailable. Its copy may be old, and is for one platform.
-            let located = images.locate(name, SearchKind::ForClient).await?.filter(|(_, source)| !source.copy.is_in_registry);
+            let located = images.locate(name, SearchKind::ForService).await?.filter(|(_, source)| !source.copy.is_in_registry);
             let Some((stored_name, source)) = located else { return Ok(None) };
-            let pinned = images.pin(source.node, &stored_name).await?;
+            let pinned = images.pin(&source, &stored_name).await?;
             tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");
-            Ok::<_, crate::images::ImageError>(Some((pinned, source.copy.platform)))
+            let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});
+            let Platform { architecture, os } = source.copy.platform;
+            Ok::<_, crate::images::ImageError>(Some(
+                json!({"Descriptor": descriptor, "Platforms": [{"architecture": architecture, "os": os}]}),
+            ))
         };
         pinned.await.inspect_err(|error| tracing::warn!(image = %name, error = %chain(error), "could not pin an image")).ok()?
     }
+}
+
+/// The spec must have an image.
+fn pin_spec<'a>(spec: &'a mut Value, name: &ImageName, distribution: &Distribution) -> &'a Value {
+    let task = &mut spec["TaskTemplate"];
+    task["ContainerSpec"]["Image"] = format!("{name}@{}", distribution.descriptor.digest).into();
+    let platforms = distribution.platforms();
+    // The manager rejects a placement of another type.
+    if !platforms.is_empty() && (task["Placement"].is_object() || task["Placement"].is_null()) {
+        task["Placement"]["Platforms"] = json!(platforms);
+    }
+    spec
 }
 
 fn omits_pinning(headers: &HeaderMap) -> bool {

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    images::{ImageName, SearchKind},
+    images::{FindImageRequest, ImageGrant, ImageList, ImageName, SearchKind},
     node_stream::NodeSummary,
 };
 use swarm_types::{NodeId, standalone::ContainerReservation};
@@ -41,6 +41,8 @@ pub(super) const FETCH_IMAGE_PATH: &str = "/swarm/fetch-image";
 #[serde(default)]
 pub(super) struct SurveyRequest {
     pub(super) container_name: String,
+    /// The nodes do not receive it.
+    #[serde(skip)]
     pub(super) image: String,
     pub(super) objects: BTreeSet<HostObject>,
     pub(super) compose_project: Option<String>,
@@ -51,6 +53,9 @@ pub(super) struct SurveyRequest {
 pub(super) struct NodeSurvey {
     /// The id of the container that has the name.
     pub(super) name_holder: Option<String>,
+    images: ImageList,
+    /// The manager finds it in `images`.
+    #[serde(skip)]
     pub(super) image_id: Option<String>,
     /// Those of the request that the node has.
     pub(super) objects: BTreeSet<HostObject>,
@@ -74,6 +79,7 @@ pub(super) struct ClusterSurvey {
 #[derive(Serialize, Deserialize)]
 pub(super) struct FetchImage {
     pub(super) name: ImageName,
+    pub(super) grant: Option<ImageGrant>,
 }
 
 impl Gateway {
@@ -94,12 +100,15 @@ impl Gateway {
                 _ => survey.silent.push(node),
             }
         }
+        for (_, report) in &mut survey.nodes {
+            report.image_id = report.images.id_of(&request.image).map(str::to_owned);
+        }
         Ok(survey)
     }
 
     /// `POST` to [`SURVEY_PATH`]
     pub(super) async fn survey_node(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let SurveyRequest { container_name, image, objects, compose_project } = body::read_json(request.into_body()).await?;
+        let SurveyRequest { container_name, objects, compose_project, .. } = body::read_json(request.into_body()).await?;
         let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
         let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
         for container in listed.as_array().into_iter().flatten() {
@@ -115,10 +124,8 @@ impl Gateway {
                 None => survey.containers.push(reservation_of(container)),
             }
         }
-        if !image.is_empty() {
-            let image = self.inspect_object(&Target::unversioned(format!("/images/{image}/json"))).await?;
-            survey.image_id = image.and_then(|image| image["Id"].as_str().map(str::to_owned));
-        }
+        let images = self.fetch_from_engine(Method::GET, &Target::unversioned("/images/json").with_query("?all=1"), Bytes::new()).await?;
+        survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
         if let Some(project) = compose_project {
             let query = Filters::default().query_with("label", &format!("{LABEL_COMPOSE_PROJECT}={project}"));
             let listed = self.inspect_object(&Target::unversioned("/volumes").with_query(query)).await?.unwrap_or_default();
@@ -146,9 +153,9 @@ impl Gateway {
 
     /// `POST` to [`FETCH_IMAGE_PATH`]
     pub(super) async fn fetch_image(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let FetchImage { name } = body::read_json(request.into_body()).await?;
+        let FetchImage { name, grant } = body::read_json(request.into_body()).await?;
         let images = self.images.as_ref().ok_or_else(|| ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images"))?;
-        match images.ensure(&name, SearchKind::Pinned).await {
+        match images.ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant }).await {
             Ok(true) => Ok(reply::ok()),
             Ok(false) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no reachable node has the image")),
             Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),

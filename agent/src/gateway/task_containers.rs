@@ -49,15 +49,30 @@ pub(super) fn edit_inspection(container: &mut Value) {
 }
 
 pub(super) fn edit_event(event: &mut Value) {
+    if let Some(attributes) = event.pointer_mut("/Actor/Attributes").and_then(Value::as_object_mut)
+        && let Some(requested) = attributes.remove(LABEL_IMAGE).filter(|requested| is_copy_of(attributes.get("image"), requested))
+    {
+        attributes.insert("image".to_owned(), requested.clone());
+        event.get_mut("from").into_iter().for_each(|from| *from = requested.clone());
+    }
     take_agent_labels(event.pointer_mut("/Actor/Attributes"));
 }
 
-/// Replaces the agent's tag. A container of a committed image inherits the label, but not the tag.
 fn show_requested_image(container: &mut Value) {
     let requested = container.get_mut("Labels").and_then(Value::as_object_mut).and_then(|labels| labels.remove(LABEL_IMAGE));
-    if let Some(requested) = requested.filter(|_| container["Image"].as_str().and_then(ImageName::from_agent_tag).is_some()) {
+    if let Some(requested) = requested.filter(|requested| is_copy_of(container.get("Image"), requested)) {
         container["Image"] = requested;
     }
+}
+
+/// Whether the agent has chosen the reference. A container of a committed image inherits the label, but not the reference.
+fn is_copy_of(reference: Option<&Value>, requested: &Value) -> bool {
+    let reference = reference.and_then(Value::as_str).unwrap_or_default();
+    let is_same_build = |requested: ImageName| {
+        let is_with_id = |used: ImageName| used.digest().is_some() && used.repository() == requested.repository();
+        requested.digest().is_some_and(|digest| digest == reference || ImageName::parse(reference).is_some_and(is_with_id))
+    };
+    ImageName::from_agent_tag(reference).is_some() || requested.as_str().and_then(ImageName::parse).is_some_and(is_same_build)
 }
 
 /// Returns the ports that the agent publishes.

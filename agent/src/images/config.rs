@@ -3,7 +3,9 @@
 use super::ImageError;
 use ring::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, de::Error as _};
-use swarm_protocol::images::{ImageManifest, ImageName};
+use serde_json::Value;
+use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName};
+use swarm_types::{Platform, Timestamp};
 
 /// Far above the 125 layers that overlayfs mounts.
 const LAYERS_MAX: usize = 1000;
@@ -24,6 +26,23 @@ pub(super) struct Layer {
 }
 
 impl ImageConfig {
+    /// Accepts what a source says about `name`. Every config of another node passes this check.
+    pub(super) fn verify(manifest: ImageManifest, name: &ImageName, is_source_trusted: bool) -> Result<Self, ImageError> {
+        if is_source_trusted || name.digest() == Some(&digest_of(manifest.config.as_bytes())) {
+            return Self::parse(manifest);
+        }
+        Err(ImageError::WrongImage(name.to_string()))
+    }
+
+    /// Describes the image without the statements of its source.
+    pub(super) fn copy(&self) -> Result<ImageCopy, ImageError> {
+        let config: Value = serde_json::from_str(&self.text)?;
+        let text = |key: &str| config[key].as_str().unwrap_or_default().to_owned();
+        let (platform, created_at) =
+            (Platform { architecture: text("architecture"), os: text("os") }, Timestamp::parse(&text("created")).unwrap_or_default());
+        Ok(ImageCopy { platform, has_name: false, is_in_registry: false, created_at, tagged_at: created_at })
+    }
+
     pub(super) fn parse(ImageManifest { config, layer_sizes }: ImageManifest) -> Result<Self, ImageError> {
         let diff_ids = diff_ids(&config)?;
         if diff_ids.len() != layer_sizes.len() {
@@ -67,4 +86,25 @@ pub(super) fn format_digest(digest: Digest) -> String {
 
 pub(super) fn hex_of(digest: &str) -> &str {
     digest.trim_start_matches("sha256:")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_config_needs_the_requested_digest_or_a_trusted_source() {
+        let config = r#"{"rootfs": {}}"#;
+        let [right, wrong] = [config, "other"].map(|text| format!("pay@{}", digest_of(text.as_bytes())));
+        for (name, is_trusted, is_accepted) in
+            [(&*right, false, true), (&wrong, false, false), ("pay", false, false), ("pay", true, true), (&wrong, true, true)]
+        {
+            let manifest = ImageManifest { config: config.to_owned(), layer_sizes: Vec::new() };
+            assert_eq!(
+                ImageConfig::verify(manifest, &ImageName::parse(name).unwrap(), is_trusted).is_ok(),
+                is_accepted,
+                "{name} {is_trusted}"
+            );
+        }
+    }
 }

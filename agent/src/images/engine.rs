@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
-use swarm_protocol::ErrorBody;
+use swarm_protocol::{ErrorBody, images::ImageList};
 use swarm_types::Timestamp;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -95,9 +95,13 @@ impl ImageEngine {
         Ok(Some(serde_json::from_slice(&body_of(response)?)?))
     }
 
+    /// Returns the newest image first.
+    pub(super) async fn list(&self) -> Result<ImageList, ImageError> {
+        self.get("/images/json").await
+    }
+
     pub(super) async fn inspect_all(&self) -> Result<Vec<EngineImage>, ImageError> {
-        let listed: Vec<EngineImage> = self.get("/images/json").await?;
-        let inspections = stream::iter(listed).map(|image| async move { self.inspect(&image.id).await });
+        let inspections = stream::iter(self.list().await?.0).map(|image| async move { self.inspect(&image.id).await });
         inspections.buffer_unordered(CONCURRENT_INSPECTIONS_MAX).try_filter_map(|image| async { Ok(image) }).try_collect().await
     }
 

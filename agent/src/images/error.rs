@@ -27,6 +27,11 @@ pub(crate) enum ImageError {
     Broken,
     #[error("the data does not have the digest {0}")]
     Digest(String),
+    #[error("the source offers another image as {0}")]
+    WrongImage(String),
+    /// The start of the text fits into the table of tasks.
+    #[error("--image-sharing is not on, and only the worker {hostname} has the image {name}; build or load it on a manager")]
+    OnlyOnWorker { name: String, hostname: String },
     #[error("the description of the image is invalid")]
     Manifest(#[from] serde_json::Error),
     #[error(transparent)]
@@ -47,7 +52,7 @@ impl ImageError {
             Self::Manager(RpcError::Status { status, .. }) => *status == StatusCode::TOO_MANY_REQUESTS,
             Self::Manager(error) => !matches!(error, RpcError::Codec { .. }),
             Self::Engine(_) | Self::Missing(_) | Self::Busy | Self::Source(_) | Self::Broken | Self::Digest(_) => false,
-            Self::Manifest(_) | Self::Io(_) | Self::Fetch { .. } => false,
+            Self::Manifest(_) | Self::Io(_) | Self::Fetch { .. } | Self::WrongImage(_) | Self::OnlyOnWorker { .. } => false,
         }
     }
 }

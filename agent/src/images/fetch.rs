@@ -5,6 +5,7 @@ use super::{
     archive::{missing_layers, write_archive},
     config::{ImageConfig, Layer, hex_of},
     engine::EngineImage,
+    references::needs_agent_tag,
     spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
 };
 use crate::chain;
@@ -15,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
-use swarm_protocol::images::{FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
+use swarm_protocol::images::{FindImageRequest, FindImageResponse, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
@@ -60,9 +61,10 @@ impl Transfer {
 }
 
 impl Images {
-    /// Puts the image under the agent's tag into the engine. Returns false if no node has it, or this node has to pull it. Dropping the
+    /// Puts the image into the engine, for [`Self::container_reference`]. Returns false if no node has it, or this node has to pull it. Dropping the
     /// future cancels the transfer, unless another caller waits for it.
-    pub(crate) async fn ensure(&self, name: &ImageName, kind: SearchKind) -> Result<bool, ImageError> {
+    pub(crate) async fn ensure(&self, request: &FindImageRequest) -> Result<bool, ImageError> {
+        let name = &request.name;
         let transfer = {
             let mut transfers = self.incoming.0.lock().expect("the lock is not poisoned");
             transfers.retain(|_, transfer| transfer.strong_count() > 0);
@@ -71,17 +73,20 @@ impl Images {
             transfer
         };
         let _turn = transfer.turn.lock().await;
-        let has_copy = self.tag_if_present(name).await?;
+        let has_copy = self.keep_if_present(name, request.kind).await?.is_some();
         if has_copy && name.digest().is_some() {
             return Ok(true);
         }
         // The copy of a tag serves while the node that built the image is away.
-        let search = match self.find_sources(name, kind, &transfer).await {
+        let search = match self.find_sources(request, &transfer).await {
             Ok(search) if search.sources.first().is_some_and(|first| first.copy.has_name || !has_copy) => search,
+            Ok(FindImageResponse { ignored_worker: Some(hostname), .. }) if !has_copy && !name.has_registry() => {
+                return Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname });
+            }
             Err(error) if !has_copy => return Err(error),
             _ => return Ok(has_copy),
         };
-        let fetched = self.fetch(name, search, &transfer).await;
+        let fetched = self.fetch(request, search.sources, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)
     }
@@ -101,22 +106,22 @@ impl Images {
         (!sources.is_empty()).then(|| format!("fetching {image} from {}: {received} of {total} MB", sources.join(", ")))
     }
 
-    /// Returns whether the engine has the image under the agent's tag afterwards.
-    async fn tag_if_present(&self, name: &ImageName) -> Result<bool, ImageError> {
+    /// Returns the engine's copy, and gives it the agent's tag if necessary. The cluster socket always uses that tag.
+    async fn keep_if_present(&self, name: &ImageName, kind: SearchKind) -> Result<Option<EngineImage>, ImageError> {
         let tag = name.agent_tag();
         let Some(image) = self.find_image(&ImageQuery { name: name.clone(), accepts_registry_digest: false }).await? else {
-            return Ok(false);
+            return Ok(None);
         };
-        if !image.tags().any(|present| *present == tag) {
+        if (kind == SearchKind::Pinned || needs_agent_tag(&image, name)) && !image.tags().any(|present| *present == tag) {
             self.engine.tag(&image.id, &tag).await?;
         }
-        Ok(true)
+        Ok(Some(image))
     }
 
-    async fn find_sources(&self, name: &ImageName, kind: SearchKind, transfer: &Transfer) -> Result<FindImageResponse, ImageError> {
+    async fn find_sources(&self, request: &FindImageRequest, transfer: &Transfer) -> Result<FindImageResponse, ImageError> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
-            let search = self.managers()?.find(name, kind).await;
+            let search = self.managers()?.find(request).await;
             let puller = search.as_ref().ok().and_then(|search| search.puller.clone()).filter(|_| Instant::now() < deadline);
             transfer.state().puller.clone_from(&puller);
             if puller.is_none() {
@@ -126,46 +131,42 @@ impl Images {
         }
     }
 
-    async fn fetch(&self, name: &ImageName, search: FindImageResponse, transfer: &Transfer) -> Result<(), ImageError> {
-        let FindImageResponse { mut sources, accepts_registry_digest, .. } = search;
+    pub(super) async fn fetch_config_in_time(&self, source: &ImageSource, request: &FindImageRequest) -> Result<ImageConfig, ImageError> {
+        timeout(CONFIG_TIMEOUT, self.fetch_config(source, request)).await.map_err(|_| ImageError::Broken)?
+    }
+
+    async fn fetch(&self, request: &FindImageRequest, mut sources: Vec<ImageSource>, transfer: &Transfer) -> Result<(), ImageError> {
+        let name = &request.name;
         if name.digest().is_none() {
             sources.truncate(1);
         }
-        let kind = if accepts_registry_digest { SearchKind::ForTask } else { SearchKind::Pinned };
-        let config = self.with_retries(name, kind, sources.clone(), 0, |source, _| async move {
-            let config = timeout(CONFIG_TIMEOUT, self.fetch_config(source.node, name)).await.map_err(|_| ImageError::Broken)??;
-            match name.digest() {
-                Some(digest) if digest != config.digest && !accepts_registry_digest => Err(ImageError::Digest(digest.to_owned())),
-                _ => Ok(config),
-            }
-        });
-        let config = config.await?;
+        let fetch_config = |source, _| async move { self.fetch_config_in_time(&source, request).await };
+        let config = self.with_retries(request, sources.clone(), 0, fetch_config).await?;
         let pinned = config.pinned_name(name);
-        if !self.tag_if_present(&pinned).await? {
-            let source_name = if name.digest().is_some() { name } else { &pinned };
+        let present = self.keep_if_present(&pinned, request.kind).await?;
+        if present.is_none() {
             let (is_containerd, present) = (self.engine.store().await?.is_containerd, self.engine.inspect_all().await?);
             let missing = missing_layers(&config, &present, is_containerd);
-            self.receive_layers(source_name, kind, &sources, &missing, &present, transfer).await?;
+            self.receive_layers(request, &sources, &missing, &present, transfer).await?;
             if let Err(error) = self.load(&config, name, transfer).await {
                 if config.layers.iter().all(|layer| missing.contains(layer)) {
                     return Err(error);
                 }
                 // A prune may have removed the omitted layers.
                 tracing::info!(image = %name, error = %chain(&error), "could not load an image; fetching all of its layers");
-                self.receive_layers(source_name, kind, &sources, &config.layers.iter().cloned().collect(), &[], transfer).await?;
+                self.receive_layers(request, &sources, &config.layers.iter().cloned().collect(), &[], transfer).await?;
                 self.load(&config, name, transfer).await?;
             }
         }
         if *name != pinned {
-            self.engine.tag(&pinned.agent_tag(), &name.agent_tag()).await?;
+            self.engine.tag(&present.map_or_else(|| pinned.agent_tag(), |image| image.id), &name.agent_tag()).await?;
         }
         Ok(())
     }
 
     async fn receive_layers(
         &self,
-        name: &ImageName,
-        kind: SearchKind,
+        request: &FindImageRequest,
         sources: &[ImageSource],
         layers: &BTreeSet<Layer>,
         present: &[EngineImage],
@@ -186,12 +187,12 @@ impl Images {
         let layer_count = remote.len();
         let transfers = stream::iter(remote.into_iter().enumerate()).map(|(index, layer)| async move {
             let layer = &layer;
-            let receive = |source, forces_export| self.receive_layer(name, source, layer, forces_export, transfer);
-            self.with_retries(name, kind, sources.to_vec(), index, receive).await
+            let receive = |source, forces_export| self.receive_layer(request, source, layer, forces_export, transfer);
+            self.with_retries(request, sources.to_vec(), index, receive).await
         });
         transfers.buffer_unordered(CONCURRENT_LAYERS_MAX).try_collect::<()>().await?;
         let sources = BTreeSet::from_iter(transfer.state().progress.values().map(|(_, source)| source.clone()));
-        tracing::info!(image = %name, layers = layer_count, bytes, sources = Vec::from_iter(sources).join(","), "fetched an image from other nodes");
+        tracing::info!(image = %request.name, layers = layer_count, bytes, sources = Vec::from_iter(sources).join(","), "fetched an image from other nodes");
         Ok(())
     }
 
@@ -205,12 +206,12 @@ impl Images {
     /// Tries the sources in turn from `first` on, and looks for new ones after each failure. The flag tells that a digest was wrong.
     async fn with_retries<T, F: Future<Output = Result<T, ImageError>>>(
         &self,
-        name: &ImageName,
-        kind: SearchKind,
+        request: &FindImageRequest,
         mut sources: Vec<ImageSource>,
         first: usize,
         attempt: impl Fn(ImageSource, bool) -> F,
     ) -> Result<T, ImageError> {
+        let (name, mut rejected) = (&request.name, BTreeSet::new());
         let (deadline, mut index, mut failures, mut was_damaged) = (Instant::now() + WAIT_MAX, first, 0, false);
         loop {
             let source = sources[index % sources.len()].clone();
@@ -220,6 +221,15 @@ impl Images {
                 Err(error) => error,
             };
             tracing::info!(image = %name, source = hostname, error = %chain(&error), "could not fetch a part of an image");
+            // Another attempt would return the same image.
+            if matches!(error, ImageError::WrongImage(_)) {
+                rejected.insert(node);
+                sources.retain(|source| source.node != node);
+                if sources.is_empty() {
+                    return Err(ImageError::Fetch { hostname, source: Box::new(error) });
+                }
+                continue;
+            }
             was_damaged |= matches!(error, ImageError::Digest(_));
             failures += u32::from(!matches!(error, ImageError::Busy) || Instant::now() > deadline);
             if failures >= FAILURES_MAX || matches!(error, ImageError::Io(_)) {
@@ -228,10 +238,10 @@ impl Images {
             sleep(RETRY_DELAY).await;
             // Another source of a tag may have another image.
             if name.digest().is_some()
-                && let Ok(search) = self.managers()?.find(name, kind).await
-                && !search.sources.is_empty()
+                && let Ok(search) = self.managers()?.find(request).await
+                && search.sources.iter().any(|source| !rejected.contains(&source.node))
             {
-                sources = search.sources;
+                sources = search.sources.into_iter().filter(|source| !rejected.contains(&source.node)).collect();
             }
             index = sources.iter().position(|source| source.node == node).map_or(index, |failed| failed + 1);
         }
@@ -239,7 +249,7 @@ impl Images {
 
     async fn receive_layer(
         &self,
-        name: &ImageName,
+        request: &FindImageRequest,
         source: ImageSource,
         layer: &Layer,
         forces_export: bool,
@@ -247,7 +257,7 @@ impl Images {
     ) -> Result<(), ImageError> {
         transfer.state().progress.insert(layer.clone(), (0, source.hostname));
         let mut reader =
-            self.managers()?.fetch(source.node, name, ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export }).await?;
+            self.managers()?.fetch(source.node, request, ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export }).await?;
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let content = SyncIoBridge::new(StreamReader::new(ReceiverStream::new(chunks_rx).map(io::Result::Ok)));
         let (spool_dir, mut received) = (self.spool_dir.clone(), 0);

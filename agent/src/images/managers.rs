@@ -13,7 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{
     headers,
-    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImageName, ImagePart, SearchKind, TransferStatus},
+    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImagePart, TransferStatus},
     node_stream::StreamCall,
     paths,
 };
@@ -49,16 +49,17 @@ impl ManagerClient {
         self.dialer.node_id
     }
 
-    pub(super) async fn find(&self, name: &ImageName, kind: SearchKind) -> Result<FindImageResponse, ImageError> {
-        self.call(paths::IMAGES_FIND, &FindImageRequest { name: name.clone(), kind }).await
+    pub(super) async fn find(&self, request: &FindImageRequest) -> Result<FindImageResponse, ImageError> {
+        self.call(paths::IMAGES_FIND, request).await
     }
 
     pub(super) async fn needed(&self, names: &BTreeSet<String>) -> Result<BTreeSet<String>, ImageError> {
         self.call(paths::IMAGES_NEEDED, names).await
     }
 
-    pub(super) async fn fetch(&self, source: NodeId, name: &ImageName, part: ImagePart) -> Result<PartReader, ImageError> {
-        let request = rmp_serde::to_vec_named(&FetchImageRequest { source, name: name.clone(), part }).expect("the request serializes");
+    pub(super) async fn fetch(&self, source: NodeId, image: &FindImageRequest, part: ImagePart) -> Result<PartReader, ImageError> {
+        let request = FetchImageRequest { source, name: image.name.clone(), grant: image.grant.clone(), part };
+        let request = rmp_serde::to_vec_named(&request).expect("the request serializes");
         let mut connection = self.connect().await?;
         let start = async {
             let mut body = connection.send(Method::POST, paths::IMAGES_FETCH, headers::MSGPACK, Full::from(request)).await?.into_body();

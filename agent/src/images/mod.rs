@@ -4,8 +4,8 @@
 //! `archive` hands them to the engine.
 //!
 //! Invariants:
-//! - The engine receives a layer only if its digest is in the config, and the config only if it has the requested digest. The operator may
-//!   choose to trust other nodes with the digests of a registry.
+//! - The engine receives a layer only if its digest is in the config, and the config only if it has the requested digest or the managers
+//!   trust its source (`ImageConfig::verify`).
 //! - An image gets the agent's tag only after the engine has loaded it completely. The operator's tags never move.
 //! - Temporary files have no names, so a crash leaves none behind.
 
@@ -18,6 +18,8 @@ mod fetch;
 mod gc;
 mod layer_store;
 mod managers;
+mod references;
+mod resolution;
 mod source;
 mod spool;
 mod tag_times;
@@ -25,12 +27,12 @@ mod tag_times;
 pub(crate) use error::ImageError;
 pub(crate) use managers::ManagerClient;
 
-use crate::backend::Endpoint;
+use crate::{backend::Endpoint, chain};
 use config::ImageConfig;
 use engine::ImageEngine;
+use futures_util::future::join_all;
 use std::{path::PathBuf, sync::Arc};
-use swarm_protocol::images::{ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
-use swarm_types::NodeId;
+use swarm_protocol::images::{FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
 use tokio::sync::watch;
 
 /// Cheap to clone.
@@ -74,33 +76,89 @@ impl Images {
 
     /// Finds the newest build that a client's name stands for, and returns the name under which its node has it. An image that this
     /// host has pulled takes precedence. Returns `None` if no node has the image, or sharing is off.
+    ///
+    /// # Errors
+    /// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count.
     pub(crate) async fn locate(&self, name: &ImageName, kind: SearchKind) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
         let own = self.locate_here(name).await?;
         let is_decided = own.as_ref().is_some_and(|own| own.copy.is_in_registry || name.digest().is_some());
-        let search = self.managers()?.find(name, if is_decided { SearchKind::SettingsOnly } else { kind }).await?;
+        let request = FindImageRequest::new(name, if is_decided { SearchKind::SettingsOnly } else { kind });
+        let search = self.managers()?.find(&request).await?;
+        let own = own.filter(|_| search.is_sharing_on);
         // The last of equal elements is the maximum.
-        let sources = search.sources.into_iter().take(1).chain(own.filter(|_| search.is_sharing_on && search.deployed.is_none()));
-        Ok(sources.max_by_key(|source| source.copy.rank()).map(|source| (search.deployed.unwrap_or_else(|| name.clone()), source)))
+        let best = self.first_verified(&request, search.sources).await.into_iter().chain(own).max_by_key(|source| source.copy.rank());
+        if resolution::considers_deployed(kind, search.is_incomplete, best.as_ref().is_some_and(|best| best.copy.has_name)) {
+            let builds = join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
+            let builds = builds.into_iter().collect::<Result<Vec<_>, _>>()?;
+            let newest = builds.into_iter().flatten().max_by_key(|(_, source)| source.copy.created_at);
+            if let Some(build) = newest.filter(|(_, build)| resolution::prefers_deployed(&build.copy, best.as_ref().map(|best| &best.copy)))
+            {
+                return Ok(Some(build));
+            }
+        }
+        match (best, search.ignored_worker) {
+            (None, Some(hostname)) => Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname }),
+            (best, _) => Ok(best.map(|source| (name.clone(), source))),
+        }
+    }
+
+    /// Finds a source of the config with this digest.
+    async fn locate_build(&self, pinned: &ImageName) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
+        let request = FindImageRequest::new(pinned, SearchKind::Pinned);
+        // The digest may be a registry's, under which this host has pulled the image.
+        let own = self.locate_here(pinned).await?.map(|own| ImageSource { is_trusted: false, ..own });
+        let source = match self.first_verified(&request, Vec::from_iter(own)).await {
+            None => self.first_verified(&request, self.managers()?.find(&request).await?.sources).await,
+            own => own,
+        };
+        Ok(source.map(|source| (pinned.clone(), source)))
+    }
+
+    /// Returns the first source that is trusted, or whose config has the digest. That config then replaces the source's description.
+    async fn first_verified(&self, request: &FindImageRequest, sources: Vec<ImageSource>) -> Option<ImageSource> {
+        for source in sources {
+            if source.is_trusted {
+                return Some(source);
+            }
+            match self.fetch_config_in_time(&source, request).await.and_then(|config| config.copy()) {
+                Ok(copy) => return Some(ImageSource { copy, ..source }),
+                Err(error) => {
+                    tracing::warn!(image = %request.name, source = source.hostname, error = %chain(&error), "ignored a source of an image")
+                }
+            }
+        }
+        None
     }
 
     /// Ignores the agent's copy of a tag.
     pub(crate) async fn locate_here(&self, name: &ImageName) -> Result<Option<ImageSource>, ImageError> {
         let (node, query) = (self.managers()?.node_id(), ImageQuery { name: name.clone(), accepts_registry_digest: true });
         let copy = self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
-        Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy }))
+        Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy, is_trusted: true }))
     }
 
     /// Makes the source keep the image under the digest of its config, and returns that name.
-    pub(crate) async fn pin(&self, source: NodeId, name: &ImageName) -> Result<ImageName, ImageError> {
-        Ok(self.fetch_config(source, name).await?.pinned_name(name))
+    pub(crate) async fn pin(&self, source: &ImageSource, name: &ImageName) -> Result<ImageName, ImageError> {
+        Ok(self.fetch_config(source, &FindImageRequest::new(name, SearchKind::ForClient)).await?.pinned_name(name))
     }
 
-    async fn fetch_config(&self, source: NodeId, name: &ImageName) -> Result<ImageConfig, ImageError> {
+    /// Returns the reference with which a container gets the agent's copy of the image.
+    pub(crate) async fn container_reference(&self, name: &ImageName) -> Result<Option<String>, ImageError> {
+        let Some(image) = self.find_image(&ImageQuery { name: name.clone(), accepts_registry_digest: false }).await? else {
+            return Ok(None);
+        };
+        let is_containerd = name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
+        Ok(Some(references::container_reference(&image, name, is_containerd)))
+    }
+
+    async fn fetch_config(&self, source: &ImageSource, request: &FindImageRequest) -> Result<ImageConfig, ImageError> {
         let managers = self.managers()?;
-        if source == managers.node_id() {
-            return ImageConfig::parse(self.pin_here(&ImageQuery { name: name.clone(), accepts_registry_digest: true }).await?);
-        }
-        ImageConfig::parse(managers.fetch(source, name, ImagePart::Manifest).await?.read_manifest().await?)
+        let manifest = if source.node == managers.node_id() {
+            self.pin_here(&ImageQuery { name: request.name.clone(), accepts_registry_digest: source.is_trusted }).await?
+        } else {
+            managers.fetch(source.node, request, ImagePart::Manifest).await?.read_manifest().await?
+        };
+        ImageConfig::verify(manifest, &request.name, source.is_trusted)
     }
 
     fn managers(&self) -> Result<ManagerClient, ImageError> {

@@ -6,6 +6,7 @@ use super::{
     engine::EngineImage,
     export::ImageExport,
     layer_store::{StoredImage, StoredLayer},
+    references::needs_agent_tag,
     spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
 };
 use crate::{chain, session::ImageServer};
@@ -18,7 +19,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    images::{ImageCopy, ImageManifest, ImagePart, ImageQuery, ImageRequest, TransferStatus},
+    images::{ImageCopy, ImageList, ImageManifest, ImagePart, ImageQuery, ImageRequest, TransferStatus},
     node_stream::StreamCall,
 };
 use swarm_types::Platform;
@@ -31,6 +32,8 @@ const CONCURRENT_LAYERS_MAX: usize = 12;
 const EXPORT_LIFETIME: Duration = Duration::from_secs(60);
 /// A full cache is emptied.
 const CACHE_ENTRIES_MAX: usize = 256;
+/// Keeps the list below the size limit of a session's message. The oldest images are left out.
+const LIST_BYTES_MAX: usize = swarm_types::limits::NODE_MESSAGE_BYTES_MAX / 2;
 
 pub(super) struct OutgoingImages {
     layer_permits: Semaphore,
@@ -40,12 +43,20 @@ pub(super) struct OutgoingImages {
     manifests: Mutex<HashMap<String, ImageManifest>>,
     /// By diff id. A rebuilt image has mostly the same layers.
     layer_sizes: Mutex<HashMap<String, u64>>,
+    /// The engine's ids of the images whose configs were sent, by name and diff id. A tag may move during a transfer.
+    offered_layers: Mutex<HashMap<String, String>>,
 }
 
 impl Default for OutgoingImages {
     fn default() -> Self {
         let layer_permits = Semaphore::new(CONCURRENT_LAYERS_MAX);
-        Self { layer_permits, exports: Mutex::default(), manifests: Mutex::default(), layer_sizes: Mutex::default() }
+        Self {
+            layer_permits,
+            exports: Mutex::default(),
+            manifests: Mutex::default(),
+            layer_sizes: Mutex::default(),
+            offered_layers: Mutex::default(),
+        }
     }
 }
 
@@ -61,6 +72,25 @@ impl ImageServer for Images {
         Box::pin(async move {
             let copy = images.find_copy(&query).await;
             copy.inspect_err(|error| tracing::warn!(image = %query.name, error = %chain(error), "could not look for an image")).ok()?
+        })
+    }
+
+    fn list(&self) -> BoxFuture<'static, ImageList> {
+        let images = self.clone();
+        Box::pin(async move {
+            let list = images.engine.list().await.inspect_err(|error| tracing::warn!(error = %chain(error), "could not list the images"));
+            let mut list = list.unwrap_or_default();
+            for (name, id) in images.tag_times.pins() {
+                if let Some(image) = list.0.iter_mut().find(|image| image.id == id) {
+                    image.repo_digests.get_or_insert_default().push(name.into());
+                }
+            }
+            let mut bytes = 0;
+            list.0.retain(|image| {
+                bytes += serde_json::json!(image).to_string().len();
+                bytes <= LIST_BYTES_MAX
+            });
+            list
         })
     }
 
@@ -103,20 +133,26 @@ impl Images {
         let tagged = self.engine.inspect(&name.agent_tag()).await?;
         let (None, Some(digest)) = (&tagged, name.digest()) else { return Ok(tagged) };
         // Only the classic store knows an image by the digest of its config.
-        match self.engine.inspect(digest).await? {
-            Some(image) if !self.engine.store().await?.is_containerd => Ok(Some(image)),
+        match (self.engine.inspect(digest).await?, self.tag_times.pins().get(name)) {
+            (Some(image), _) if !self.engine.store().await?.is_containerd => Ok(Some(image)),
+            (_, Some(id)) => self.engine.inspect(id).await,
             _ => Ok(None),
         }
     }
 
-    /// Tags the image with the digest of its config, so that it outlives the next build under its name.
+    /// Makes the engine keep the image under the digest of its config, so that it outlives the next build under its name.
     pub(super) async fn pin_here(&self, query: &ImageQuery) -> Result<ImageManifest, ImageError> {
         let image = self.find_image(query).await?.ok_or_else(|| ImageError::Missing(query.name.to_string()))?;
         let manifest = self.describe(&image.id).await?;
-        let tag = ImageConfig::parse(manifest.clone())?.pinned_name(&query.name).agent_tag();
-        if !image.tags().any(|present| *present == tag) {
-            self.engine.tag(&image.id, &tag).await?;
+        let pinned = ImageConfig::parse(manifest.clone())?.pinned_name(&query.name);
+        let tag = pinned.agent_tag();
+        match (needs_agent_tag(&image, &pinned), image.tags().any(|present| *present == tag)) {
+            (true, false) => self.engine.tag(&image.id, &tag).await?,
+            // The operator has given the tag back to an earlier build.
+            (false, true) if query.name.digest().is_none() => self.engine.remove(&tag).await?,
+            _ => {}
         }
+        image.diff_ids().for_each(|diff_id| cache(&self.outgoing.offered_layers, &format!("{} {diff_id}", query.name), image.id.clone()));
         Ok(manifest)
     }
 
@@ -192,7 +228,9 @@ impl Images {
         let ImagePart::Layer { diff_id, forces_export } = part else { return self.pin_here(query).await.map(PartContent::Manifest) };
         let image = self.find_image(query).await?.filter(|image| image.diff_ids().any(|present| present == diff_id));
         let missing = || ImageError::Missing(format!("{} with layer {diff_id}", query.name));
-        let id = image.ok_or_else(missing)?.id;
+        let offered =
+            || self.outgoing.offered_layers.lock().expect("the lock is not poisoned").get(&format!("{} {diff_id}", query.name)).cloned();
+        let id = image.map(|image| image.id).or_else(offered).ok_or_else(missing)?;
         if !forces_export
             && let Some(image) = self.read_store(&id, Ok).await?
             && let Some(layer) = image.layers.into_iter().find(|layer| layer.diff_id == *diff_id)

@@ -1,5 +1,7 @@
 //! Records when the operator gave each tag to its image, so that `docker tag` and a build from the cache outrank newer images of other
 //! nodes. The engine keeps only one time for all tags of an image, and forgets its events.
+//!
+//! The record of a pinned name outlives the agent's tag. In the containerd store nothing else leads from the digest of a config to the image.
 
 use super::{ImageError, engine::ImageEngine};
 use crate::chain;
@@ -38,10 +40,20 @@ impl TagTimes {
         self.tags.lock().expect("the lock is not poisoned").get(name).filter(|(_, tagged)| tagged == id).map(|(time, _)| *time)
     }
 
-    /// Returns the new content of the file, unless the event is known or is for a tag of the agent.
+    /// Returns the pinned names with the engine's ids of their images, which may have been removed.
+    pub(super) fn pins(&self) -> BTreeMap<ImageName, String> {
+        let tags = self.tags.lock().expect("the lock is not poisoned");
+        tags.iter().filter(|(name, _)| name.digest().is_some()).map(|(name, (_, id))| (name.clone(), id.clone())).collect()
+    }
+
+    /// Returns the new content of the file, unless the event is known or is for the agent's copy of a tag.
     fn record(&self, event: &Value) -> Option<Vec<u8>> {
-        let tag = event["Actor"]["Attributes"]["name"].as_str().filter(|tag| ImageName::from_agent_tag(tag).is_none())?;
-        let (name, time) = (ImageName::parse(tag)?, Timestamp::from_nanos(event["timeNano"].as_i64()?));
+        let tag = event["Actor"]["Attributes"]["name"].as_str()?;
+        let name = match ImageName::from_agent_tag(tag) {
+            Some(name) => name.digest().is_some().then_some(name)?,
+            None => ImageName::parse(tag)?,
+        };
+        let time = Timestamp::from_nanos(event["timeNano"].as_i64()?);
         let mut tags = self.tags.lock().expect("the lock is not poisoned");
         if tags.get(&name).is_some_and(|(known, _)| *known >= time) {
             return None;

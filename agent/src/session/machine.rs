@@ -58,6 +58,10 @@ pub enum Effect {
         request_id: u64,
         query: ImageQuery,
     },
+    /// Lists the images and sends the result.
+    ListImages {
+        request_id: u64,
+    },
     /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
@@ -198,6 +202,7 @@ impl SessionMachine {
             FromManager::Assign(assign) => vec![Effect::Assign(assign)],
             FromManager::ReadLogs(call) => vec![Effect::ReadLogs(call)],
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
+            FromManager::ListImages { request_id } => vec![Effect::ListImages { request_id }],
             FromManager::FindImage { request_id, query } => vec![Effect::FindImage { request_id, query }],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {

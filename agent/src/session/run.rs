@@ -16,7 +16,7 @@ use std::{
 use swarm_pki::ClockFault;
 use swarm_protocol::{
     DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
-    images::{ImageCopy, ImageQuery, ImageRequest},
+    images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
 };
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
@@ -66,6 +66,7 @@ pub trait NetworkInspector: Send + Sync + 'static {
 /// Offers the images of this host to other nodes.
 pub trait ImageServer: Send + Sync + 'static {
     fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>>;
+    fn list(&self) -> BoxFuture<'static, ImageList>;
     /// Connects to the calling manager and sends the part.
     fn send(&self, call: StreamCall, request: ImageRequest) -> BoxFuture<'static, ()>;
 }
@@ -425,6 +426,13 @@ impl<T: TaskWorker> Session<T> {
                     let (copy, outgoing) = (server.find(query), outgoing.clone());
                     // The response is not needed after the session has ended.
                     tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await }).await) });
+                }
+                Ok(None)
+            }
+            Effect::ListImages { request_id } => {
+                if let Some(server) = &self.image_server {
+                    let (images, outgoing) = (server.list(), outgoing.clone());
+                    tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageList { request_id, images: images.await }).await) });
                 }
                 Ok(None)
             }

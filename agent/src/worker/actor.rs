@@ -76,7 +76,7 @@ struct LoopState {
     jitter_seed: u64,
     change_count: u64,
     image: ImageState,
-    pull_failure: Option<String>,
+    pull_failure: Option<crate::executor::PullFailure>,
     /// Whether this actor has written or removed the files of its exited container. `None` before either.
     has_restart_files: Option<bool>,
 }
@@ -209,15 +209,13 @@ impl Actor {
         let mut config = self.container_config()?;
         config.files = self.files(&config)?;
         let created = self.context.executor.create(&config).await;
+        let describe = |text: String| progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text);
         let created = created.map_err(|error| match error {
             ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
-                let what = format!("{text} (waiting for a manager, which may have credentials for its registry)");
+                let what = format!("{} (waiting for a manager, which may have credentials for its registry)", describe(text));
                 StepError::classify(ExecutorError::Transient { what, source: None })
             }
-            ExecutorError::NoImage(text) => {
-                let reason = progress.pull_failure.as_ref().map(|reason| format!(" (pull failed: {reason})")).unwrap_or_default();
-                StepError::Final { message: None, text: format!("{text}{reason}") }
-            }
+            ExecutorError::NoImage(text) => StepError::Final { message: None, text: describe(text) },
             error => StepError::classify(error),
         })?;
         self.record.set_container(Some(&created));

@@ -22,10 +22,10 @@ pub(crate) struct SpecFlags {
     /// Let the clients of managers reach the containers of other nodes ("on", "off") (default "on")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) remote_access: Option<bool>,
-    /// Let nodes fetch missing images from each other; with "managers" only their tags count ("on", "managers", "off") (default "on")
+    /// Let nodes fetch missing images from each other; with "on" the tags of workers count too ("on", "managers", "off") (default "managers")
     #[arg(long, value_name = "string", value_parser = image_sharing)]
     pub(crate) image_sharing: Option<ImageSharing>,
-    /// Let one node pull an image with a digest, and the others fetch it from that node ("on", "off") (default "off")
+    /// Let a manager pull an image with a digest, and the others fetch it from that node ("on", "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) share_pulled_images: Option<bool>,
     /// Number of additional Raft snapshots to retain

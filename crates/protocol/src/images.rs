@@ -4,12 +4,14 @@
 //! [`paths::IMAGES_FETCH`] for the manifest and for each layer. The manager calls the source as for a [node stream](crate::node_stream),
 //! and relays its bytes. The first byte is a [`TransferStatus`]. Layers travel as plain tar archives, because the config has their digests.
 //!
-//! Invariant: a worker learns nothing about an image unless it knows its digest, or has a task with its tag.
+//! Invariants:
+//! - A worker receives the name of an image only if it has a task or a container with that image, or has listed the name itself.
+//! - A worker fetches an image only for one of its tasks, or with the [`ImageGrant`] for one of its containers.
 
 #[cfg(doc)]
 use crate::paths;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use std::{collections::BTreeSet, fmt, time::Duration};
 use swarm_types::{NodeId, Platform, Timestamp, validate::ImageReference};
 
 const DIGEST_PREFIX: &str = "sha256:";
@@ -103,7 +105,39 @@ pub struct ImageQuery {
     pub accepts_registry_digest: bool,
 }
 
-/// An image in the engine of one node.
+/// An entry of the engine's list of images.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ListedImage {
+    pub id: String,
+    pub repo_tags: Option<Vec<String>>,
+    pub repo_digests: Option<Vec<String>>,
+}
+
+/// The images of one engine. A manager searches this list, so that the node does not learn which image is needed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageList(pub Vec<ListedImage>);
+
+impl ImageList {
+    /// Resolves a name, an id or the start of an id as the engine does.
+    #[must_use]
+    pub fn id_of(&self, reference: &str) -> Option<&str> {
+        let name = ImageName::parse(reference).map(String::from);
+        let has_name =
+            |image: &&ListedImage| image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|listed| Some(listed) == name.as_ref());
+        let hex = reference.trim_start_matches(DIGEST_PREFIX);
+        let has_id = |image: &&ListedImage| !hex.is_empty() && image.id.trim_start_matches(DIGEST_PREFIX).starts_with(hex);
+        self.0.iter().find(has_name).or_else(|| self.0.iter().find(has_id)).map(|image| image.id.as_str())
+    }
+
+    /// Whether the engine has the image under its name, under the agent's tag, or under the digest as its id.
+    #[must_use]
+    pub fn contains(&self, name: &ImageName) -> bool {
+        [&name.to_string(), &name.agent_tag(), name.digest().unwrap_or_default()].iter().any(|reference| self.id_of(reference).is_some())
+    }
+}
+
+/// An image in the engine of one node, as that node describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageCopy {
     pub platform: Platform,
@@ -125,9 +159,30 @@ impl ImageCopy {
     }
 }
 
+/// Asks those of `nodes` that have a session on the receiving manager.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ImageSearchRequest {
+    pub query: ImageQuery,
+    pub method: SearchMethod,
+    pub nodes: BTreeSet<NodeId>,
+    /// A node that responds later counts as silent.
+    pub time_limit: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SearchMethod {
+    /// The nodes receive the query, and respond with their copies.
+    ByName,
+    /// The nodes respond with their [`ImageList`], and do not receive the query.
+    ByList,
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ImageSearch {
+    /// The result of [`SearchMethod::ByName`].
     pub sources: Vec<ImageSource>,
+    /// The result of [`SearchMethod::ByList`].
+    pub holders: BTreeSet<NodeId>,
     /// Includes the nodes that lack the image.
     pub response_count: usize,
 }
@@ -137,7 +192,14 @@ pub struct ImageSource {
     pub node: NodeId,
     pub hostname: String,
     pub copy: ImageCopy,
+    /// Whether the node may decide which config the name stands for. The manager sets it. The config of any other source must have the
+    /// digest in the name.
+    pub is_trusted: bool,
 }
+
+/// Proves to every manager that a manager has chosen one node for a container with one image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageGrant(pub Vec<u8>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SearchKind {
@@ -149,22 +211,36 @@ pub enum SearchKind {
     ForTask,
     /// A client names the image, which may be for any platform.
     ForClient,
+    /// A client names the image for the spec of a service.
+    ForService,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FindImageRequest {
     pub name: ImageName,
     pub kind: SearchKind,
+    pub grant: Option<ImageGrant>,
+}
+
+impl FindImageRequest {
+    /// Returns a request without a grant.
+    #[must_use]
+    pub fn new(name: &ImageName, kind: SearchKind) -> Self {
+        Self { name: name.clone(), kind, grant: None }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindImageResponse {
     pub is_sharing_on: bool,
-    pub accepts_registry_digest: bool,
-    /// For a tag, the first source decides which image it names. For a digest, the order is random.
+    /// For a tag, the first source decides which image it names. For a digest, managers come first, and the order is otherwise random.
     pub sources: Vec<ImageSource>,
-    /// Set if a silent node may have the tag, and a service has a newer build than all other nodes. The sources are those of this build.
-    pub deployed: Option<ImageName>,
+    /// Whether a node that may decide what the tag names did not respond.
+    pub is_incomplete: bool,
+    /// The builds to which services pin the tag. Only a manager receives them.
+    pub deployed: BTreeSet<ImageName>,
+    /// The hostname of a worker whose tag does not count. Set only if there is no source.
+    pub ignored_worker: Option<String>,
     /// The hostname of another node that pulls the image for the cluster.
     pub puller: Option<String>,
 }
@@ -190,6 +266,7 @@ pub struct ImageRequest {
 pub struct FetchImageRequest {
     pub source: NodeId,
     pub name: ImageName,
+    pub grant: Option<ImageGrant>,
     pub part: ImagePart,
 }
 
@@ -215,6 +292,25 @@ pub enum TransferStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_resolves_names_before_ids() {
+        let [a, b, c] = ["a", "b", "c"].map(|digit| digit.repeat(64));
+        let image =
+            |hex: &str, tag: &str| ListedImage { id: format!("sha256:{hex}"), repo_tags: Some(vec![tag.into()]), repo_digests: None };
+        let list = ImageList(vec![image(&a, &format!("shop:pinned-{c}")), image(&b, "aaa:latest")]);
+        for (reference, hex) in [("aaa", Some(&b)), ("docker.io/library/aaa", Some(&b)), ("aaaa", Some(&a)), ("shop", None), ("", None)] {
+            assert_eq!(list.id_of(reference), hex.map(|hex| format!("sha256:{hex}")).as_deref(), "{reference}");
+        }
+        for (name, is_listed) in [
+            (format!("shop@sha256:{c}"), true),
+            (format!("any@sha256:{b}"), true),
+            (format!("any@sha256:{c}"), false),
+            ("shop".into(), false),
+        ] {
+            assert_eq!(list.contains(&ImageName::parse(&name).unwrap()), is_listed, "{name}");
+        }
+    }
 
     #[test]
     fn names_survive_the_agents_tag() {

@@ -52,7 +52,7 @@ pub const DISPATCH_ENDPOINTS_REMOVED: &str = "/dispatch/endpoints-removed";
 pub const DISPATCH_LOGS: &str = "/dispatch/logs";
 /// `StreamCallRelay` → `CallDelivery`.
 pub const DISPATCH_STREAM: &str = "/dispatch/stream";
-/// `ImageQuery` → `ImageSearch`, from the receiver's sessions.
+/// `ImageSearchRequest` → `ImageSearch`, from the receiver's sessions.
 pub const DISPATCH_FIND_IMAGE: &str = "/dispatch/find-image";
 /// `AccessRecord` → `()`.
 pub const ACCESS_RECORD: &str = "/access-record";
@@ -111,6 +111,8 @@ pub const INTERNAL_TASK_CONTAINER: &str = "/internal/task-container";
 pub const INTERNAL_NODES: &str = "/internal/nodes";
 /// `ContainerPlacement` → `NodeId`. A 409 says why no node fits.
 pub const INTERNAL_PLACE_CONTAINER: &str = "/internal/place-container";
+/// `(NodeId, ImageName)` → `Option<ImageGrant>`.
+pub const INTERNAL_IMAGE_GRANT: &str = "/internal/image-grant";
 /// `AccessRecord` → `()`.
 pub const INTERNAL_ACCESS_RECORD: &str = "/internal/access-record";
 /// `Vec<BatchedRequest>` → `Vec<BatchedResponse>`, in MessagePack. The requests run concurrently, and each succeeds or fails alone.

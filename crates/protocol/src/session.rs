@@ -82,6 +82,8 @@ pub enum FromAgent {
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
     /// The response to [`FromManager::FindImage`].
     ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
+    /// The response to [`FromManager::ListImages`].
+    ImageList { request_id: u64, images: crate::images::ImageList },
     /// The agent closes the session on purpose. The reason appears in the log and in the node's status.
     Goodbye { reason: String },
 }
@@ -107,7 +109,7 @@ pub struct Hello {
     /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent does not know that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
-    /// Whether the agent accepts [`FromManager::FindImage`], and stream calls for images.
+    /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and stream calls for images.
     #[serde(default)]
     pub has_images: bool,
 }
@@ -152,6 +154,9 @@ pub enum FromManager {
     FindImage {
         request_id: u64,
         query: crate::images::ImageQuery,
+    },
+    ListImages {
+        request_id: u64,
     },
     Close(CloseReason),
 }

@@ -23,6 +23,7 @@ pub mod backup;
 pub mod capabilities;
 pub mod container;
 pub mod diagnosis;
+pub mod distribution;
 mod finding;
 pub mod limits;
 pub mod mount;

@@ -63,10 +63,10 @@ pub struct SwarmSpec {
     /// update without it keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
-    /// `None` is on. An update without this field keeps the stored value.
+    /// `None` is `managers`. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_sharing: Option<ImageSharing>,
-    /// Whether one node pulls an image with a registry's digest, and the others fetch it from that node; `None` is off. An update without
+    /// Whether a manager pulls an image with a registry's digest, and the others fetch it from that node; `None` is off. An update without
     /// this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share_pulled_images: Option<bool>,
@@ -76,9 +76,10 @@ crate::text_enum::text_enum! {
     /// Whether a node fetches a missing image from other nodes.
     #[derive(Default)]
     ImageSharing as "ImageSharing" {
-        #[default] On = "on",
-        /// Only the engine of a manager decides which image a tag names. Every node may send the layers.
-        Managers = "managers",
+        /// The engines of workers also decide which image a tag names, unless the name has the host of a registry.
+        On = "on",
+        /// Only the engine of a manager decides which image a tag names.
+        #[default] Managers = "managers",
         Off = "off",
     }
 }

@@ -5,38 +5,56 @@ use futures_util::{Stream, StreamExt as _, stream};
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 use swarm_protocol::{
     FromManager,
-    images::{ImageQuery, ImageSearch, ImageSource},
+    images::{ImageCopy, ImageList, ImageQuery, ImageSearch, ImageSearchRequest, ImageSource, SearchMethod},
 };
-use swarm_types::NodeId;
+use swarm_types::{NodeId, Role};
 use tokio::time::{Instant, timeout_at};
 
-/// A busy engine has needed five seconds for an inspection.
-const NODE_TIMEOUT: Duration = Duration::from_secs(8);
-/// Every source of a digest has the same image, so further sources only share the load.
-const FURTHER_SOURCES_WAIT: Duration = Duration::from_millis(200);
+/// Every honest source of a digest has the same image. The wait keeps the quick response of a dishonest one from hiding them.
+const FURTHER_SOURCES_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) async fn search_sessions(shared: &DispatcherState, query: &ImageQuery) -> ImageSearch {
+#[derive(Debug)]
+pub(super) enum ImageResponse {
+    Copy(Option<ImageCopy>),
+    List(ImageList),
+}
+
+pub(super) async fn search_sessions(shared: &DispatcherState, request: &ImageSearchRequest) -> ImageSearch {
+    let (ImageSearchRequest { query, method, nodes, time_limit }, state) = (request, &shared.store.state());
     let mut outstanding = BTreeSet::<NodeId>::new();
     let responses_rx = {
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
         let (request_id, responses_rx) = shared.image_searches.add(sessions.len());
-        let message = FromManager::FindImage { request_id, query: query.clone() };
-        let asked = sessions
-            .iter()
-            .filter(|(_, session)| session.services.has_images && session.calls_tx.try_send(Box::new(message.clone())).is_ok());
-        outstanding.extend(asked.map(|(node, _)| *node));
+        for (node, session) in sessions.iter().filter(|(node, session)| session.services.has_images && nodes.contains(node)) {
+            // The image that a worker has pulled cannot be verified.
+            let accepts_registry_digest = query.accepts_registry_digest && state.node(*node).is_some_and(|node| node.role == Role::Manager);
+            let message = match method {
+                SearchMethod::ByName => {
+                    FromManager::FindImage { request_id, query: ImageQuery { accepts_registry_digest, ..query.clone() } }
+                }
+                SearchMethod::ByList => FromManager::ListImages { request_id },
+            };
+            outstanding.extend(session.calls_tx.try_send(Box::new(message)).is_ok().then_some(*node));
+        }
         responses_rx
     };
-    let state = &shared.store.state();
     let responses = stream::unfold((responses_rx, outstanding), |(mut responses_rx, mut outstanding)| async move {
         outstanding.first()?;
-        let (node, copy) = responses_rx.recv().await?;
-        let hostname = state.node(node).map(|node| node.api.description.hostname.clone()).filter(|_| outstanding.remove(&node));
-        let response_count = hostname.iter().count();
-        let source = copy.zip(hostname).map(|(copy, hostname)| ImageSource { node, hostname, copy });
-        Some((ImageSearch { sources: Vec::from_iter(source), response_count }, (responses_rx, outstanding)))
+        let (node, response) = responses_rx.recv().await?;
+        let mut search = ImageSearch::default();
+        if let Some(stored) = state.node(node).filter(|_| outstanding.remove(&node)) {
+            search.response_count = 1;
+            match (method, response) {
+                (SearchMethod::ByName, ImageResponse::Copy(Some(copy))) => {
+                    search.sources.push(ImageSource { node, hostname: stored.api.description.hostname.clone(), copy, is_trusted: false });
+                }
+                (SearchMethod::ByList, ImageResponse::List(images)) => search.holders.extend(images.contains(&query.name).then_some(node)),
+                _ => {}
+            }
+        }
+        Some((search, (responses_rx, outstanding)))
     });
-    collect_sources(query, responses, NODE_TIMEOUT).await
+    collect_sources(query, responses, *time_limit).await
 }
 
 /// Collects the responses that arrive within `time_limit`. The search for a digest ends soon after the first source.
@@ -44,9 +62,11 @@ pub(crate) async fn collect_sources(query: &ImageQuery, responses: impl Stream<I
     let (mut responses, mut deadline, mut search) = (pin!(responses), Instant::now() + time_limit, ImageSearch::default());
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
         search.sources.extend(response.sources);
+        search.holders.extend(response.holders);
         search.response_count += response.response_count;
+        let has_result = !search.sources.is_empty() || !search.holders.is_empty();
         // The copy under a registry's digest may be for another platform.
-        if !search.sources.is_empty() && query.name.digest().is_some() && !query.accepts_registry_digest {
+        if has_result && query.name.digest().is_some() && !query.accepts_registry_digest {
             deadline = deadline.min(Instant::now() + FURTHER_SOURCES_WAIT);
         }
     }

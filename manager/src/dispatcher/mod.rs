@@ -52,7 +52,7 @@ use swarm_pki::NodeIdentity;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse, FromManager,
     LeaderMessage, LeaderResponse, LogSubscription,
-    images::{ImageQuery, ImageSearch},
+    images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCall},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
@@ -214,8 +214,8 @@ impl Dispatcher {
     }
 
     /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond in time.
-    pub async fn find_image(&self, query: &ImageQuery) -> ImageSearch {
-        image_search::search_sessions(&self.shared, query).await
+    pub async fn find_image(&self, request: &ImageSearchRequest) -> ImageSearch {
+        image_search::search_sessions(&self.shared, request).await
     }
 
     /// Reports that a node left the swarm. If that fails, the leader notices the missing session.

@@ -4,6 +4,7 @@ use super::{
     LinkError,
     assignments::SentAssignments,
     draining::drain,
+    image_search::ImageResponse,
     outbox::Outbox,
     shared::{DispatcherState, SessionInbox},
 };
@@ -241,7 +242,8 @@ impl Session {
                                 self.shared.record_applied(node_id, session_id, index);
                             }
                             FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
-                            FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, copy),
+                            FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::Copy(copy)),
+                            FromAgent::ImageList { request_id, images } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::List(images)),
                             message => {
                                 if let Err(end) = handle_report(node_id, message, &mut outbox) {
                                     return end;
@@ -401,7 +403,8 @@ fn known_index(state: &State, generation: Generation) -> Option<u64> {
 
 fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), SessionEnd> {
     match message {
-        FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } | FromAgent::ImageCopy { .. } => Ok(()),
+        FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
+        FromAgent::ImageCopy { .. } | FromAgent::ImageList { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
             for StatusReport { status, .. } in &mut reports {
                 replace_control(&mut status.message);

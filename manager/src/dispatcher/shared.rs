@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, FromManager, images::ImageCopy};
+use swarm_protocol::{CloseReason, ClosedSession, FromManager};
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
@@ -33,7 +33,7 @@ pub(super) struct DispatcherState {
     pub(super) data_path_changed: Notify,
     pub(super) drains: draining::PendingDrains,
     pub(super) diagnoses: PendingRequests<NodeDiagnosis>,
-    pub(super) image_searches: PendingRequests<Option<ImageCopy>>,
+    pub(super) image_searches: PendingRequests<super::image_search::ImageResponse>,
     pub(super) closed: Mutex<Vec<ClosedSession>>,
     pub(super) digest_now: Notify,
     pub(super) leader: leader::LeaderHandle,

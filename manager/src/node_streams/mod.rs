@@ -1,6 +1,6 @@
 //! Connects the local agent with the agent of any node, for remote access to containers ([`swarm_protocol::node_stream`]).
 //!
-//! The same calls carry the parts of images from node to node (`images.rs`).
+//! The same calls carry the parts of images from node to node (`images.rs`), within the rules of `image_rules.rs`.
 //!
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
@@ -9,6 +9,7 @@
 //! - A stream ends when the cluster forbids remote access or removes the node.
 //! - The manager neither parses nor queues the bytes of a stream.
 
+mod image_rules;
 mod images;
 mod locate;
 pub(crate) mod routes;
@@ -27,7 +28,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    images::{ImageQuery, ImageRequest, ImageSearch},
+    images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery},
 };
 use swarm_state::State;
@@ -48,8 +49,7 @@ const NO_SESSION_DELAY: Duration = Duration::from_millis(200);
 pub trait StreamLink: Send + Sync {
     /// Asks `node` to connect to this manager.
     fn call_node(&self, node: NodeId, id: StreamId, image: Option<ImageRequest>) -> BoxFuture<'_, CallDelivery>;
-    /// Searches all nodes that have a session.
-    fn find_image<'a>(&'a self, query: &'a ImageQuery) -> BoxFuture<'a, ImageSearch>;
+    fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch>;
     /// Sends the record to the other managers. A manager that does not respond misses it.
     fn share_record(&self, record: AccessRecord) -> BoxFuture<'_, ()>;
 }

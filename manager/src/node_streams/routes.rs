@@ -1,6 +1,6 @@
 //! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`] describes the requests.
 
-use super::{NodeStreams, OpenError, images::retain_needed, locate::find_task_container};
+use super::{NodeStreams, OpenError, image_rules::grant_image, images::retain_needed, locate::find_task_container};
 use crate::server::{CallError, Msgpack, caller, node_of};
 use axum::{
     Extension, Json, Router,
@@ -12,7 +12,7 @@ use http::StatusCode;
 use std::collections::BTreeSet;
 use swarm_pki::Peer;
 use swarm_protocol::{
-    images::{FetchImageRequest, FindImageRequest, FindImageResponse},
+    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName},
     node_stream::{AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery},
     paths,
 };
@@ -25,6 +25,7 @@ pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
         .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
         .route(paths::INTERNAL_NODES, post(list_nodes))
         .route(paths::INTERNAL_PLACE_CONTAINER, post(place_container))
+        .route(paths::INTERNAL_IMAGE_GRANT, post(grant))
         .route(paths::INTERNAL_ACCESS_RECORD, post(move |streams, record| record_access(streams, node_id, record)))
         .with_state(streams)
 }
@@ -44,6 +45,10 @@ async fn list_nodes(State(streams): State<NodeStreams>, Json(()): Json<()>) -> R
 async fn place_container(State(streams): State<NodeStreams>, Json(placement): Json<ContainerPlacement>) -> Result<Json<NodeId>, CallError> {
     let node = swarm_planner::place_container(&streams.store.state(), &placement);
     node.map(Json).map_err(|error| CallError::new(StatusCode::CONFLICT, error.to_string()))
+}
+
+async fn grant(State(streams): State<NodeStreams>, Json((node, name)): Json<(NodeId, ImageName)>) -> Json<Option<ImageGrant>> {
+    Json(grant_image(&streams.store.state(), node, &name))
 }
 
 async fn record_access(State(streams): State<NodeStreams>, node_id: NodeId, Json(record): Json<AccessRecord>) -> Json<()> {

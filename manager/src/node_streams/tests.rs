@@ -1,7 +1,7 @@
 use super::{locate::find_task_container, *};
 use crate::store::testing::LocalLog;
 use http_body_util::BodyExt as _;
-use swarm_protocol::images::{FetchImageRequest, FindImageRequest, ImageCopy, ImageName, ImagePart, ImageSource, SearchKind};
+use swarm_protocol::images::{FetchImageRequest, FindImageRequest, ImageCopy, ImageName, ImagePart, ImageSource, SearchKind, SearchMethod};
 use swarm_state::{Batch, Change, Cluster, Object};
 use swarm_types::{ClusterId, ContainerStatus, ServiceId, SpecId, TaskId, TaskState, Timestamp};
 use tokio::sync::mpsc;
@@ -22,16 +22,17 @@ impl StreamLink for FakeLink {
         Box::pin(std::future::ready(self.0))
     }
 
-    fn find_image<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, ImageSearch> {
-        let copy = |number| ImageCopy {
-            platform: swarm_types::Platform::default(),
-            has_name: true,
-            is_in_registry: false,
-            created_at: Timestamp::default().after(Duration::from_secs(number)),
-            tagged_at: Timestamp::default(),
-        };
-        let source = |number: u8| ImageSource { node: node(number), hostname: format!("h{number}"), copy: copy(number.into()) };
-        Box::pin(std::future::ready(ImageSearch { sources: vec![source(2), source(3)], response_count: 2 }))
+    /// Every node claims to have every image.
+    fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch> {
+        let (platform, time) = (swarm_types::Platform::default(), Timestamp::default());
+        let copy = ImageCopy { platform, has_name: true, is_in_registry: false, created_at: time, tagged_at: time };
+        let source = |node: &NodeId| ImageSource { node: *node, hostname: String::new(), copy: copy.clone(), is_trusted: true };
+        let mut search = ImageSearch { response_count: request.nodes.len(), ..ImageSearch::default() };
+        match request.method {
+            SearchMethod::ByName => search.sources.extend(request.nodes.iter().map(source)),
+            SearchMethod::ByList => search.holders.clone_from(&request.nodes),
+        }
+        Box::pin(std::future::ready(search))
     }
 
     fn share_record(&self, _: AccessRecord) -> BoxFuture<'_, ()> {
@@ -122,16 +123,19 @@ fn names_and_ids_select_a_container() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_without_a_task_reaches_an_image_only_by_its_digest() {
+async fn a_worker_without_a_task_neither_offers_nor_gets_an_image() {
     let (streams, _calls_rx) = streams(CallDelivery::NoSession).await;
-    let mut worker = swarm_fixtures::ready_node(node(9), "h9", Timestamp::default());
-    worker.role = swarm_types::Role::Worker;
-    streams.store.propose(batch(vec![Change::create(Object::Node(Arc::new(worker)))])).await.unwrap();
-    let [tag, digest] = ["shop".to_owned(), format!("shop@sha256:{}", "1".repeat(64))].map(|text| ImageName::parse(&text).unwrap());
-    for (name, source_count, error) in [(tag, 0, "no task of this node has the image shop:latest"), (digest, 2, "node h1 has no session")] {
-        let found = streams.find_image(node(9), FindImageRequest { name: name.clone(), kind: SearchKind::Pinned }).await;
-        assert_eq!(found.unwrap_or_default().sources.len(), source_count);
-        let fetched = streams.fetch_image(node(9), FetchImageRequest { source: node(1), name, part: ImagePart::Manifest }).await;
-        assert!(fetched.unwrap_err().message.starts_with(error), "{error}");
+    for (number, role) in [(8, swarm_types::Role::Manager), (9, swarm_types::Role::Worker)] {
+        let added = swarm_state::Node { role, ..swarm_fixtures::ready_node(node(number), "h", Timestamp::default()) };
+        streams.store.propose(batch(vec![Change::create(Object::Node(Arc::new(added)))])).await.unwrap();
+    }
+    for name in ["shop".to_owned(), format!("shop@sha256:{}", "1".repeat(64))].map(|text| ImageName::parse(&text).unwrap()) {
+        let request = FindImageRequest::new(&name, SearchKind::ForClient);
+        let sources = streams.find_image(node(8), request.clone()).await.unwrap().sources;
+        assert!(sources.iter().all(|source| source.node != node(9) && source.is_trusted == name.digest().is_none()), "{sources:?}");
+        let refusal = format!("no task of this node has the image {name}");
+        assert_eq!(streams.find_image(node(9), request).await.unwrap_err().message, refusal);
+        let fetch = FetchImageRequest { source: node(8), name, grant: None, part: ImagePart::Manifest };
+        assert_eq!(streams.fetch_image(node(9), fetch).await.unwrap_err().message, refusal);
     }
 }

@@ -11,7 +11,7 @@ use swarm_pki::Peer;
 use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse,
     LeaderMessage, LeaderResponse, LogSubscriptionRelay,
-    images::{ImageQuery, ImageSearch},
+    images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCallRelay},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
@@ -126,6 +126,9 @@ pub(super) async fn relay_stream_call(
     Msgpack(dispatcher.request_stream(node, call))
 }
 
-pub(super) async fn find_image(State(dispatcher): State<Dispatcher>, Msgpack(query): Msgpack<ImageQuery>) -> Msgpack<ImageSearch> {
-    Msgpack(dispatcher.find_image(&query).await)
+pub(super) async fn find_image(
+    State(dispatcher): State<Dispatcher>,
+    Msgpack(request): Msgpack<ImageSearchRequest>,
+) -> Msgpack<ImageSearch> {
+    Msgpack(dispatcher.find_image(&request).await)
 }

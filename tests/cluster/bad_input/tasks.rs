@@ -24,7 +24,7 @@ pub(crate) fn a_missing_image_rejects_the_task(setup: &Setup) -> Result<()> {
         let rejected = tasks.iter().find(|task| task["Status"]["State"] == "rejected");
         let rejected = rejected.with_context(|| format!("{tasks:?}"))?;
         ensure!(
-            text_at(rejected, "/Status/Err").is_some_and(|err| err.starts_with(&error)) && rejected["DesiredState"] == "shutdown",
+            text_at(rejected, "/Status/Err").is_some_and(|err| err.contains(&error)) && rejected["DesiredState"] == "shutdown",
             "{rejected}"
         );
         // The task is retried.

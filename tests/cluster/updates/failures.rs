@@ -21,7 +21,7 @@ pub(crate) fn pause(cluster: &Cluster) -> Result<()> {
     ensure!(running_task_ids(cluster, "paused")? == before);
     let rejected = cluster.tasks("paused")?.into_iter().find(|task| task["Status"]["State"] == "rejected");
     let err = rejected.map(|task| task["Status"]["Err"].clone()).unwrap_or_default();
-    ensure!(err.as_str().unwrap_or_default().starts_with(&format!("No such image: {MISSING_IMAGE}")), "{err}");
+    ensure!(err.as_str().unwrap_or_default().contains(&format!("No such image: {MISSING_IMAGE}")), "{err}");
     ensure!(swarm_stdout(cluster, "service inspect --pretty paused")?.contains(" State:\t\tpaused"));
     swarm_stdout(cluster, "service rollback --detach paused")?;
     let (_, message) = wait_for_update_state(cluster, "paused", &["rollback_completed"], 2)?;

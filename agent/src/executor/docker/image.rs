@@ -5,12 +5,15 @@
 //!
 //! Other nodes come before the registry for a digest, which names the same image everywhere, and after it for a tag.
 
-use super::super::{ContainerConfig, ExecutorError};
+use super::super::{ContainerConfig, ExecutorError, PullFailure};
 use super::{
     authenticated_pull,
     client::{Engine, EngineClient, status_of},
 };
-use crate::{chain, images::Images};
+use crate::{
+    chain,
+    images::{ImageError, Images},
+};
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::{
     FutureExt as _, StreamExt as _,
@@ -22,7 +25,7 @@ use std::{
     time::Duration,
 };
 use swarm_metrics::{Counter, Histogram, duration_histogram};
-use swarm_protocol::images::{ImageName, SearchKind};
+use swarm_protocol::images::{FindImageRequest, ImageName, SearchKind};
 use swarm_types::RegistryAuth;
 use tokio::time::Instant;
 
@@ -121,7 +124,7 @@ impl PullMetrics {
 
 impl ImagePuller {
     /// Pulls the image if necessary, and returns the reason of a failed pull. Only engine errors are errors.
-    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<Option<String>, ExecutorError> {
+    pub(super) async fn ensure(&self, client: &EngineClient, config: &ContainerConfig) -> Result<Option<PullFailure>, ExecutorError> {
         let image = familiar_reference(&config.spec.image);
         if is_image_id(&image) {
             return Ok(None); // An image id cannot be pulled.
@@ -133,7 +136,7 @@ impl ImagePuller {
             return Ok(None);
         }
         let fetch = async || match (&self.shared, ImageName::parse(&image).filter(|_| !has_copy)) {
-            (Some(shared), Some(name)) => shared.ensure(&name, SearchKind::ForTask).await,
+            (Some(shared), Some(name)) => shared.ensure(&FindImageRequest::new(&name, SearchKind::ForTask)).await,
             _ => Ok(false),
         };
         let fetched = if avoids_registry { Some(fetch().await) } else { None };
@@ -148,15 +151,18 @@ impl ImagePuller {
             }
             Err(error) => error,
         };
-        let error = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
+        let failure = PullFailure::new(error.to_string());
+        let failure = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
             Ok(true) => return Ok(None),
-            Ok(false) if !has_copy && self.shared.is_some() => format!("{error}; no other node offers the image"),
-            Ok(false) => error.to_string(),
-            Err(failure) if failure.is_temporary() => {
-                let what = format!("No such image: {image} (pull failed: {error}); waiting for a manager to search the other nodes");
-                return Err(ExecutorError::Transient { what, source: Some(Box::new(failure)) });
+            Ok(false) if !has_copy && self.shared.is_some() => failure.with_note("no other node offers the image"),
+            Ok(false) => failure,
+            Err(error) if error.is_temporary() => {
+                let what =
+                    format!("{}; waiting for a manager to search the other nodes", failure.describe(&format!("No such image: {image}")));
+                return Err(ExecutorError::Transient { what, source: Some(Box::new(error)) });
             }
-            Err(failure) => format!("{error}; {}", chain(&failure)),
+            Err(error @ (ImageError::Fetch { .. } | ImageError::OnlyOnWorker { .. })) => failure.with_cause(chain(&error)),
+            Err(error) => failure.with_note(&chain(&error)),
         };
         let task = config.task_id;
         if has_copy {
@@ -164,7 +170,16 @@ impl ImagePuller {
         } else {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }
-        Ok(Some(error))
+        Ok(Some(failure))
+    }
+
+    /// Returns the reference under which the engine has an image of another node, or an image that is pinned to its config.
+    pub(super) async fn reference_of_copy(&self, image: &str) -> Result<Option<String>, ExecutorError> {
+        let Some((shared, name)) = self.shared.as_ref().zip(ImageName::parse(image)) else { return Ok(None) };
+        shared.container_reference(&name).await.map_err(|error| match error.is_temporary() {
+            true => ExecutorError::Transient { what: format!("could not look for the image {image}"), source: Some(Box::new(error)) },
+            false => ExecutorError::Rejected(chain(&error)),
+        })
     }
 
     async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {

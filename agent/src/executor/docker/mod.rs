@@ -177,7 +177,7 @@ impl DockerExecutor {
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
-        match create_from_image(&engine, config, body).await {
+        match create_from_image(&engine, &self.images, config, body).await? {
             Ok(created) => {
                 for warning in &created.warnings {
                     tracing::warn!(task = %config.task_id, %warning, "the engine created a container with a warning");
@@ -263,7 +263,7 @@ impl Executor for DockerExecutor {
         self.live_restore.load(Ordering::Relaxed)
     }
 
-    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<String>> {
+    fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
         Box::pin(self.images.ensure(&self.client, config))
     }
 
@@ -414,20 +414,22 @@ impl Executor for DockerExecutor {
     }
 }
 
-/// Falls back on the agent's tag, under which the engine has an image of another node.
+/// Falls back on the agent's copy of the image. The inner result is the engine's response.
 async fn create_from_image(
     engine: &Engine,
+    images: &image::ImagePuller,
     config: &ContainerConfig,
     mut body: ContainerCreateBody,
-) -> Result<ContainerCreateResponse, BollardError> {
+) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {
     let (docker, options) = (engine.slow_client(OPERATION_TIMEOUT), CreateContainerOptionsBuilder::new().name(&config.name).build());
     let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
     let created = docker.create_container(Some(options.clone()), body.clone()).await;
-    let Some(name) = ImageName::parse(&config.spec.image).filter(|_| is_missing(&created)) else { return created };
-    let reference = body.image.replace(name.agent_tag()).unwrap_or_default();
+    let copy = if is_missing(&created) { images.reference_of_copy(&config.spec.image).await? } else { None };
+    let Some(copy) = copy else { return Ok(created) };
+    let reference = body.image.replace(copy).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
     let from_copy = docker.create_container(Some(options), body).await;
-    if is_missing(&from_copy) { created } else { from_copy }
+    Ok(if is_missing(&from_copy) { created } else { from_copy })
 }
 
 /// The status alone is ambiguous, because a volume of another driver is also a conflict.

@@ -30,7 +30,11 @@ async fn a_private_image_waits_for_credentials_after_a_restart() {
     fixture.engine.set_down(false);
     fixture.settle().await;
     let waiting = fixture.reaches(task(1).id, TaskState::Preparing).await;
-    assert!(waiting.err.starts_with("No such image: busybox (waiting for a manager"), "{}", waiting.err);
+    assert!(
+        waiting.err.starts_with("unauthorized: No such image: busybox (pull failed: unauthorized) (waiting for a manager"),
+        "{}",
+        waiting.err
+    );
     let auth = RegistryAuth::parse("eyJ1c2VybmFtZSI6ImEifQ==").expect("is JSON").expect("has a name");
     let payloads = PayloadDelta { registry_auths: vec![(task(1).spec, Arc::new(auth))], ..PayloadDelta::default() };
     fixture.assign_with(&[task(1)], payloads).await;
@@ -42,7 +46,10 @@ async fn a_missing_image_without_credentials_is_final_after_a_full_assignment() 
     let mut fixture = Fixture::new().await;
     fixture.engine.state().images_need_credentials = true;
     fixture.assign(&[task(1)]).await;
-    assert_eq!(fixture.reaches(task(1).id, TaskState::Rejected).await.err, "No such image: busybox (pull failed: unauthorized)");
+    assert_eq!(
+        fixture.reaches(task(1).id, TaskState::Rejected).await.err,
+        "unauthorized: No such image: busybox (pull failed: unauthorized)"
+    );
 }
 
 #[tokio::test(start_paused = true)]

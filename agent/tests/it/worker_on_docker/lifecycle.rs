@@ -134,7 +134,7 @@ async fn invalid_containers_reject_or_fail_their_tasks() {
     let tasks = [task(&image, 1), task(&bind, 2), task(&command, 3)];
     fixture.assign(vec![image, bind, command], tasks.to_vec()).await;
     let status = fixture.reaches(tasks[0].id, TaskState::Rejected).await;
-    assert!(status.err.starts_with("No such image: swarm-test-no-such-image:latest (pull failed: "), "{}", status.err);
+    assert!(status.err.contains(": No such image: swarm-test-no-such-image:latest (pull failed: "), "{}", status.err);
     assert_eq!(status.message, "preparing");
     let status = fixture.reaches(tasks[1].id, TaskState::Rejected).await;
     assert_eq!(status.err, "invalid bind mount source, source path not found: /nonexistent/x");
