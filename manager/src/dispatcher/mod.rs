@@ -22,6 +22,7 @@ mod leader_link;
 mod leader_probe;
 mod liveness;
 mod networks;
+mod node_claims;
 mod node_writes;
 mod outbox;
 mod responses;

@@ -3,7 +3,7 @@
 //! One commit is in flight at a time and includes the queued updates. So an older liveness change never overwrites a newer registration,
 //! and a thousand reconnecting nodes cost only a few commits.
 
-use super::liveness::Liveness;
+use super::{liveness::Liveness, node_claims::restrict_claims};
 use crate::{
     now,
     store::{CONFLICT_RETRIES_MAX, ProposeError, Store},
@@ -180,7 +180,15 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
                 removed.insert(write.id);
                 continue;
             };
-            write.update.apply(nodes.entry(write.id).or_insert_with(|| (**stored).clone()), at);
+            let before = nodes.get(&write.id).unwrap_or(stored);
+            let mut node = before.clone();
+            write.update.apply(&mut node, at);
+            // The earlier writes of this commit count too.
+            let others = || state.nodes().filter(|other| other.id() != write.id).map(|other| nodes.get(&other.id()).unwrap_or(other));
+            for reason in restrict_claims(before, &mut node, others) {
+                tracing::warn!(node = %write.id, reason, "ignored a part of a node's registration");
+            }
+            nodes.insert(write.id, node);
         }
         nodes.retain(|id, node| state.node(*id).is_none_or(|stored| **stored != *node));
         if nodes.is_empty() {

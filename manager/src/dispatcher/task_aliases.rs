@@ -17,9 +17,14 @@ pub(super) fn task_aliases(state: &State, task: &Task, spec: &SharedSpec) -> Vec
     short_id(task).map(str::to_owned).into_iter().chain(host_name).collect()
 }
 
-/// Returns `None` until the node has reported the container id.
+/// Returns `None` until the node has reported the container id. Any other text would let the node choose a DNS name.
 pub(super) fn short_id(task: &Task) -> Option<&str> {
-    task.status.container_status.as_ref()?.container_id.get(..SHORT_ID_CHARACTERS)
+    task.status
+        .container_status
+        .as_ref()?
+        .container_id
+        .get(..SHORT_ID_CHARACTERS)
+        .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Expands a host name template exactly as the agent's executor does. Returns `None` on failure; the agent then rejects the task.

@@ -249,3 +249,13 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
     let reason = plan.unreachable_warning.clone().expect("a reason");
     assert_eq!(reason, format!("cluster networks cannot reach other agents on this host, at {own} (1 nodes)"));
 }
+
+#[test]
+fn a_node_that_claims_the_address_of_a_peer_does_not_displace_it() {
+    let mut view = view(|_| ());
+    let honest = plan(node(1), &view, 1500, end()).expect("plans").desired;
+    let copy = DataPathNode { node: node(3), index: 3, tunnel: None, vtep: view.nodes[&node(2)].vtep };
+    Arc::make_mut(&mut view.nodes).insert(node(3), copy);
+    let desired = plan(node(1), &view, 1500, end()).expect("plans").desired;
+    assert_eq!((&desired.nodes[&2], &desired.networks), (&honest.nodes[&2], &honest.networks));
+}
