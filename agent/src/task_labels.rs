@@ -5,6 +5,9 @@ use swarm_types::{PortConfig, PublishMode};
 pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
 pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
 
+/// Names the agent that created the container. It outlives the node id, and Docker Swarm does not set it.
+pub(crate) const LABEL_CREATOR: &str = "com.docker.swarm.creator";
+
 /// The number of networks that a container needs before it starts. Set only if it exceeds one.
 pub(crate) const LABEL_NETWORKS: &str = "com.docker.swarm.networks";
 
@@ -13,6 +16,12 @@ pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 
 /// The reference that the client gave, on a container that was created from the agent's tag of that image.
 pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
+
+/// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state directory, so it survives its deletion.
+/// The container's name excludes the containers that inherit the label from a committed image.
+pub(crate) fn creator_text(driver: &str, container_name: &str) -> String {
+    format!("{driver}/{container_name}")
+}
 
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.
 pub(crate) fn ports_text(ports: &[PortConfig]) -> String {

@@ -1,6 +1,7 @@
 //! Tests creating, joining and leaving a swarm.
 
 mod certificates;
+mod former_tasks;
 mod init;
 mod leaving;
 mod managers;
@@ -67,6 +68,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
                 ("the cluster port", certificates::the_cluster_port_speaks_tls),
                 ("a worker leaves", leaving::a_worker_leaves_and_comes_back),
                 ("a worker is removed", leaving::a_worker_is_removed),
+                ("former tasks stop first", former_tasks::former_tasks_stop_before_their_replacements),
+                ("restore in place", former_tasks::a_restore_in_place_stops_the_former_tasks),
             ],
         ),
         Scenario::new(

@@ -6,16 +6,11 @@ use super::{
 use crate::{
     chain,
     config::Config,
-    executor::{Executor, ExecutorError},
+    executor::{Executor, ExecutorError, stop_and_remove_all},
     identity::record::RecordFile,
 };
-use futures_util::future::join_all;
-use std::time::Duration;
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
-
-/// Docker's default. The specs of the tasks are not loaded.
-const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// Stops the manager, and removes the task containers, their secrets, the cluster networks and the driver's socket. Standalone containers
 /// lose their cluster networks and keep running. The state directory keeps the membership, so a later agent resumes it.
@@ -35,8 +30,11 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
         let removal = async {
             let mut errors = Vec::new();
             match RecordFile::new(&paths.state_dir).load().map(|record| record.and_then(|record| record.node_id)) {
-                Ok(Some(node)) => errors.extend(remove_tasks(&*executor, node).await.err().map(|error| chain(&error))),
-                Ok(None) => {}
+                Ok(node) => match remove_tasks(&*executor, node).await {
+                    // A host outside a swarm can do without an engine.
+                    Err(ExecutorError::Unreachable { .. }) if node.is_none() => {}
+                    removed => errors.extend(removed.err().map(|error| chain(&error))),
+                },
                 Err(error) => errors.push(chain(&error)),
             }
             errors.extend(executor.remove_all_files().await.err().map(|error| chain(&error)));
@@ -53,11 +51,10 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
     })
 }
 
-async fn remove_tasks(executor: &dyn Executor, node: NodeId) -> Result<(), ExecutorError> {
-    let containers = executor.list_containers(node).await?;
-    let removals = containers.iter().map(async |container| {
-        executor.stop(&container.id, STOP_GRACE).await?;
-        executor.remove(&container.id).await
-    });
-    join_all(removals).await.into_iter().collect()
+async fn remove_tasks(executor: &dyn Executor, node: Option<NodeId>) -> Result<(), ExecutorError> {
+    let mut containers = executor.list_former_containers(node).await?;
+    if let Some(node) = node {
+        containers.extend(executor.list_containers(node).await?);
+    }
+    stop_and_remove_all(executor, &containers).await
 }

@@ -135,8 +135,13 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     };
     let driver_fault = description.driver_fault.subscribe();
     critical_loops.push(loops.spawn(stop.clone().run_until_cancelled_owned(description.run()).map(drop)));
-    let doctor =
-        Arc::new(Doctor::new(config.hostname.clone(), config.docker_host.clone(), paths.state_dir.clone(), paths.manager_socket.clone()));
+    let doctor = Arc::new(Doctor::new(
+        config.hostname.clone(),
+        config.docker_host.clone(),
+        Arc::clone(&executor) as _,
+        paths.state_dir.clone(),
+        paths.manager_socket.clone(),
+    ));
     let metrics = Arc::new(Metrics::new(executor.pull_metrics(), networks.clone()));
     if let Some(listener) = metrics_listener {
         critical_loops.push(loops.spawn(metrics::serve(listener, Arc::clone(&metrics), paths.manager_socket.clone(), stop.clone())));

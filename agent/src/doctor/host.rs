@@ -3,6 +3,7 @@
 use crate::{
     backend::{self, BackendError, Endpoint},
     chain,
+    executor::Executor,
     identity::{address::system_address, interfaces::interfaces},
     supervisor,
 };
@@ -13,12 +14,13 @@ use std::{
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 use swarm_dataplane::KernelFeatures;
 use swarm_pki::ClockFault;
 use swarm_template::human;
-use swarm_types::{Finding, Severity};
+use swarm_types::{Finding, NodeId, Severity};
 
 /// Shorter than the time for which a manager waits for the findings.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -35,6 +37,7 @@ const MTU_LOW: u32 = 1410;
 #[derive(Clone)]
 pub(super) struct HostChecks {
     pub(super) engine: Endpoint,
+    pub(super) executor: Arc<dyn Executor>,
     pub(super) state_dir: PathBuf,
     pub(super) manager_socket: PathBuf,
 }
@@ -51,6 +54,19 @@ impl HostChecks {
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
         self.check().await.into_iter().filter(|finding| finding.severity == Severity::Error).collect()
+    }
+
+    /// Returns nothing if the engine does not respond, which the check `engine` reports.
+    pub(super) async fn check_former_tasks(&self, node: Option<NodeId>) -> Option<Finding> {
+        let listed = tokio::time::timeout(ENGINE_TIMEOUT, self.executor.list_former_containers(node)).await.ok()?.ok()?;
+        let running: Vec<_> =
+            listed.iter().filter(|container| container.running).map(|container| format!("{:.12}", container.id)).collect();
+        let advice = match node {
+            Some(_) => "New tasks wait until the agent has stopped them; `docker kill` ends their grace period",
+            None => "Put the state directory back to keep them; otherwise `swarm join`, `init` or `restore` stops them",
+        };
+        let message = format!("tasks of a former node of this host still run in the containers {}", running.join(", "));
+        (!running.is_empty()).then(|| Finding::warning("former-tasks", message, advice))
     }
 
     /// Returns nothing if no manager responds. Other checks report a manager that should run.

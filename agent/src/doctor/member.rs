@@ -111,8 +111,10 @@ impl MemberChecks {
             }
             findings
         };
-        let (host, managers, data_path) = tokio::join!(self.host.check(), self.managers.check_ports(self.node_id), data_path);
-        [host, self.managers.check_session(), self.check_networks(), managers, data_path].concat()
+        let former = self.host.check_former_tasks(Some(self.node_id));
+        let (host, former, managers, data_path) =
+            tokio::join!(self.host.check(), former, self.managers.check_ports(self.node_id), data_path);
+        [host, Vec::from_iter(former), self.managers.check_session(), self.check_networks(), managers, data_path].concat()
     }
 
     /// Returns the errors of the host, and all problems of its paths.

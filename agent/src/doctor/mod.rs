@@ -18,7 +18,7 @@ mod published_ports;
 pub(crate) use managers::ManagerChecks;
 pub(crate) use member::MemberChecks;
 
-use crate::{backend::Endpoint, network::Networks};
+use crate::{backend::Endpoint, executor::Executor, network::Networks};
 use host::HostChecks;
 use std::{
     path::PathBuf,
@@ -36,8 +36,14 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(crate) fn new(hostname: String, engine: Endpoint, state_dir: PathBuf, manager_socket: PathBuf) -> Self {
-        Self { hostname, host: HostChecks { engine, state_dir, manager_socket }, member: watch::Sender::default() }
+    pub(crate) fn new(
+        hostname: String,
+        engine: Endpoint,
+        executor: Arc<dyn Executor>,
+        state_dir: PathBuf,
+        manager_socket: PathBuf,
+    ) -> Self {
+        Self { hostname, host: HostChecks { engine, executor, state_dir, manager_socket }, member: watch::Sender::default() }
     }
 
     pub(crate) fn hostname(&self) -> &str {
@@ -55,7 +61,8 @@ impl Doctor {
         if let Some(member) = self.member() {
             return member.check_node().await;
         }
-        let mut findings = self.host.check().await;
+        let (mut findings, former) = tokio::join!(self.host.check(), self.host.check_former_tasks(None));
+        findings.extend(former);
         findings.extend([host::check_clock(ClockFault::before_first_swarm(SystemTime::now())), host::check_default_address()]);
         findings
     }

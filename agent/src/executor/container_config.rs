@@ -17,6 +17,9 @@ use swarm_types::{
     RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
 };
 
+/// Docker's default.
+pub(super) const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
+
 /// The node and cluster settings that a container's configuration depends on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -161,9 +164,8 @@ pub fn container_name(task: &AssignedTask, shared: &SharedSpec, node_id: NodeId)
 /// Returns the time between the stop signal and SIGKILL, truncated to whole seconds as in Docker.
 #[must_use]
 pub fn stop_grace(spec: &ContainerSpec) -> Duration {
-    const DEFAULT_S: u64 = 10;
     let seconds = spec.stop_grace_period.map(|nanos| u64::try_from(nanos / 1_000_000_000));
-    Duration::from_secs(seconds.map_or(DEFAULT_S, |seconds| seconds.unwrap_or(0)))
+    seconds.map_or(DEFAULT_STOP_GRACE, |seconds| Duration::from_secs(seconds.unwrap_or(0)))
 }
 
 #[must_use]

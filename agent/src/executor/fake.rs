@@ -5,7 +5,7 @@
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ExitStatus,
-    Health, ListedContainer, Phase, RunningStatus, TaskFile,
+    Health, ListedContainer, Phase, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -60,6 +60,8 @@ pub struct FakeEngine<H = ()> {
 pub struct FakeState<H> {
     pub hooks: H,
     pub containers: BTreeMap<TaskId, Phase>,
+    /// The tasks whose containers belong to a former node of the agent.
+    pub former_tasks: BTreeSet<TaskId>,
     pub initial_health: Health,
     pub create_error: Option<String>,
     pub start_error: Option<String>,
@@ -121,6 +123,17 @@ impl<H: Hooks> FakeEngine<H> {
     fn connect(&self) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
         let unreachable = || ExecutorError::Unreachable { host: "fake".into(), source: "connection refused".into() };
         Some(self.state()).filter(|state| !state.is_down).ok_or_else(unreachable)
+    }
+
+    fn list(&self, is_former: bool) -> Result<Vec<ListedContainer>, ExecutorError> {
+        let summary = |(task, phase): (&TaskId, &Phase)| ListedContainer {
+            id: ContainerId::new(task.as_str()),
+            task: *task,
+            running: matches!(phase, Phase::Running(_)),
+            unhealthy: matches!(phase, Phase::Running(running) if running.health == Health::Unhealthy),
+        };
+        let state = self.connect()?;
+        Ok(state.containers.iter().filter(|(task, _)| state.former_tasks.contains(*task) == is_former).map(summary).collect())
     }
 
     async fn begin(&self, operation: Operation<'_>, task: TaskId) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
@@ -205,6 +218,10 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
+    fn observe_stop_grace<'a>(&'a self, _id: &'a ContainerId) -> ExecutorFuture<'a, Duration> {
+        Box::pin(async { self.connect().map(|_| DEFAULT_STOP_GRACE) })
+    }
+
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
@@ -252,13 +269,11 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     }
 
     fn list_containers(&self, _node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>> {
-        let summary = |(task, phase): (&TaskId, &Phase)| ListedContainer {
-            id: ContainerId::new(task.as_str()),
-            task: *task,
-            running: matches!(phase, Phase::Running(_)),
-            unhealthy: matches!(phase, Phase::Running(running) if running.health == Health::Unhealthy),
-        };
-        Box::pin(async move { Ok(self.connect()?.containers.iter().map(summary).collect()) })
+        Box::pin(async { self.list(false) })
+    }
+
+    fn list_former_containers(&self, _current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>> {
+        Box::pin(async { self.list(true) })
     }
 
     fn events(&self, _node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {

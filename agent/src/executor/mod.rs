@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A task never gets a second container. `create` adopts an existing one.
 //! - An unreachable engine is a temporary error ([`ExecutorError::is_temporary`]) and never fails a task.
-//! - Only containers with this node's label are listed, so several agents can share one engine.
+//! - Only containers with this node's or this agent's label are listed, so several agents can share one engine.
 //!
 //! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs time, never correctness.
 
@@ -19,7 +19,11 @@ pub use files::{FilesError, TaskFile, task_files};
 pub use pull_failure::PullFailure;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::BoxStream,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
 use swarm_protocol::LogOptions;
@@ -65,6 +69,9 @@ pub trait Executor: Send + Sync + 'static {
     /// exist.
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()>;
 
+    /// Reads the grace period from the container, for a task whose spec is unknown. Zero if the container does not exist.
+    fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;
+
     /// Kills and removes a container with its anonymous volumes. Succeeds if it does not exist.
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
@@ -97,9 +104,26 @@ pub trait Executor: Send + Sync + 'static {
     /// Includes containers that do not run.
     fn list_containers(&self, node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>>;
 
+    /// Lists the task containers that this agent created under another node id than `current`. Never lists those of another agent or of
+    /// Docker Swarm.
+    fn list_former_containers(&self, current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>>;
+
     /// Streams the node's container events, starting shortly before the call. The stream ends or fails when the engine disconnects, and the
     /// events of the outage are lost.
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>>;
+}
+
+/// Gives a running container its stop signal and its grace period, and then removes it.
+pub(crate) async fn stop_and_remove(executor: &dyn Executor, container: &ListedContainer) -> Result<(), ExecutorError> {
+    if container.running {
+        executor.stop(&container.id, executor.observe_stop_grace(&container.id).await?).await?;
+    }
+    executor.remove(&container.id).await
+}
+
+/// Handles all containers concurrently, and returns the first failure.
+pub(crate) async fn stop_and_remove_all(executor: &dyn Executor, containers: &[ListedContainer]) -> Result<(), ExecutorError> {
+    join_all(containers.iter().map(|container| stop_and_remove(executor, container))).await.into_iter().collect()
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@
 //! which containers exist.
 
 use super::{
-    record::{HostPort, TaskRecord},
+    record::TaskRecord,
     step::{Action, Observation, StepInput, TaskGoal, after_fatal_error, step},
     watcher::ENGINE_BACKOFF,
 };
@@ -12,7 +12,7 @@ use crate::{
     executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, RunningStatus, TaskFile, task_files},
     network::NetworkConfig,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::truncate_status_text};
 use tokio::sync::{mpsc, watch};
@@ -30,6 +30,8 @@ pub(super) struct Directive {
     pub(super) change_count: u64,
     /// Comes from the container's `die` event.
     pub(super) reported_exit_code: Option<i64>,
+    /// False while a container that must stop first may still run.
+    pub(super) may_start: bool,
     /// Makes the actor exit after its current action.
     pub(super) halt: bool,
 }
@@ -52,8 +54,6 @@ pub(super) struct ActorContext {
     pub(super) engine: watch::Receiver<u64>,
     /// The secrets, configs and registry credentials received so far.
     pub(super) payloads: watch::Receiver<PayloadCache>,
-    /// Host ports of tasks that are being stopped.
-    pub(super) held_ports: watch::Receiver<BTreeSet<HostPort>>,
     pub(super) reports: mpsc::Sender<Report>,
 }
 
@@ -118,7 +118,7 @@ impl Actor {
                 observed: &self.observed,
                 reported_exit_code: directive.reported_exit_code,
                 image_ready: progress.image == ImageState::EnsuredWith(self.registry_auth()),
-                port_held: self.port_is_held(),
+                start_blocked: !directive.may_start,
                 has_assignment,
             };
             match step(&self.record, &input) {
@@ -389,17 +389,11 @@ impl Actor {
         }
     }
 
-    fn port_is_held(&self) -> bool {
-        let held = self.context.held_ports.borrow();
-        !held.is_empty() && self.record.host_ports.iter().any(|port| held.contains(port))
-    }
-
     async fn wait_for_change(&mut self, had_assignment: bool) {
         let follows_payloads = !had_assignment || self.needs_restart_files();
         tokio::select! {
             _ = self.context.payloads.changed(), if follows_payloads => {}
             _ = self.directives.changed() => {}
-            _ = self.context.held_ports.changed() => {}
         }
     }
 

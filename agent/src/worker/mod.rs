@@ -6,15 +6,19 @@
 //! - Observed states only go forward, even if the agent lost its records.
 //! - The container of an unknown task is removed only after this process has received a full assignment.
 //! - An unreachable engine changes no task's state. The worker checks every container when the engine returns.
-//! - The worker touches only containers with this node's label.
+//! - The worker touches only containers with this node's label, and those that this agent created as a former node.
+//! - A task starts only after those containers, and the stopping tasks of its slot, have stopped.
+//! - Each container gets its stop signal and its grace period before its removal.
 //! - Secrets, configs and registry credentials stay in memory.
 //!
 //! The worker never restarts a task. The managers replace it.
 
 mod actor;
+mod former_nodes;
 mod reconciler;
 mod record;
 mod record_store;
+mod start_gate;
 mod step;
 mod watcher;
 
@@ -141,7 +145,7 @@ impl WorkerHandle {
         self.call(Request::RunningTasks).await.unwrap_or_default()
     }
 
-    /// Kills and removes all containers of this node and deletes all records, when the node leaves its swarm.
+    /// Stops and removes all containers of this node and deletes all records, when the node leaves its swarm.
     ///
     /// After [`WorkerError::Engine`] the records and the remaining tasks are intact, and the caller can retry.
     pub async fn clear(&self) -> Result<(), WorkerError> {

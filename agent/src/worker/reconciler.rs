@@ -3,15 +3,17 @@
 use super::{
     RunningTask, WorkerConfig, WorkerError,
     actor::{Actor, ActorContext, Directive, Report, Template},
-    record::{HostPort, TaskRecord},
+    former_nodes::remove_former_containers,
+    record::TaskRecord,
     record_store::RecordStore,
     step::{Observation, TaskGoal, must_stay_stopped},
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
-use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, RunningStatus};
+use crate::executor::{
+    ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, RunningStatus, stop_and_remove,
+};
 use crate::network::{MemberConfig, NetworkConfig};
-use crate::watch_ext::send_if_changed;
 use futures_util::future::OptionFuture;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -29,6 +31,7 @@ use tokio::{
 
 mod persistence;
 mod shutdown;
+mod starts;
 
 use persistence::{DiskJobResult, REOPEN_DELAY};
 
@@ -107,9 +110,14 @@ pub(super) struct Reconciler {
     has_full_assignment: bool,
     /// Prevents new actors while all actors are being halted.
     halting: bool,
-    removals: JoinSet<ContainerId>,
+    /// The tasks whose container ran at the last list and has not ended since. `None` before the first list.
+    listed_as_running: Option<BTreeSet<TaskId>>,
+    /// Whether the containers of this agent's former nodes have stopped.
+    former_stopped_rx: watch::Receiver<bool>,
+    /// Each removal returns its orphan, and whether it succeeded.
+    removals: JoinSet<(ListedContainer, bool)>,
     removing: BTreeSet<ContainerId>,
-    file_cleanups: JoinSet<()>,
+    cleanups: JoinSet<()>,
     /// The time of the next flush, or of the next attempt to reopen the store.
     disk_job_due: Option<Instant>,
     disk_jobs: JoinSet<DiskJobResult>,
@@ -118,7 +126,6 @@ pub(super) struct Reconciler {
     node: watch::Sender<NodeContext>,
     /// Never persisted.
     payloads: watch::Sender<PayloadCache>,
-    held_ports: watch::Sender<BTreeSet<HostPort>>,
     generation: watch::Sender<Generation>,
     changed: watch::Sender<u64>,
     networks: Arc<watch::Sender<NetworkConfig>>,
@@ -140,7 +147,6 @@ impl Reconciler {
         let known_node = stored.node.map(|node| NodeContext { hostname: hostname.clone(), ..node });
         let (node, node_rx) = watch::channel(known_node.unwrap_or_else(default_node));
         let (payloads, payloads_rx) = watch::channel(PayloadCache::default());
-        let (held_ports, held_ports_rx) = watch::channel(BTreeSet::new());
         let (generation, generation_rx) = watch::channel(stored.view.generation);
         let (changed, changed_rx) = watch::channel(0);
         let (connections, engine) = watch::channel(0);
@@ -149,6 +155,9 @@ impl Reconciler {
         let list_now = Arc::new(Notify::new());
         let watcher = watch_engine(Arc::clone(&executor), node_id, connections, engine_updates_tx, Arc::clone(&list_now));
         tokio::spawn(watcher);
+        let (former_stopped_tx, former_stopped_rx) = watch::channel(false);
+        let mut cleanups = JoinSet::new();
+        cleanups.spawn(remove_former_containers(Arc::clone(&executor), node_id, engine.clone(), former_stopped_tx));
         let context = ActorContext {
             executor,
             node_id,
@@ -157,7 +166,6 @@ impl Reconciler {
             networks: networks.subscribe(),
             engine,
             payloads: payloads_rx,
-            held_ports: held_ports_rx,
             reports: reports_tx,
         };
         let mut reconciler = Self {
@@ -174,14 +182,15 @@ impl Reconciler {
             list_now,
             has_full_assignment: false,
             halting: false,
+            listed_as_running: None,
+            former_stopped_rx,
             removals: JoinSet::new(),
             removing: BTreeSet::new(),
-            file_cleanups: JoinSet::new(),
+            cleanups,
             disk_jobs: JoinSet::new(),
             interim_statuses_due: None,
             node,
             payloads,
-            held_ports,
             generation,
             changed,
             networks,
@@ -219,11 +228,15 @@ impl Reconciler {
                     self.on_actor_exit(id, panic);
                 }
                 Some(removed) = self.removals.join_next() => {
-                    if let Ok(id) = removed {
-                        self.removing.remove(&id);
+                    if let Ok((container, is_removed)) = removed {
+                        self.removing.remove(&container.id);
+                        if is_removed {
+                            self.on_container_ended(container.task);
+                        }
                     }
                 }
-                Some(_) = self.file_cleanups.join_next() => {}
+                Ok(()) = self.former_stopped_rx.changed() => self.update_start_permissions(),
+                Some(_) = self.cleanups.join_next() => {}
                 Some(done) = self.disk_jobs.join_next() => self.on_disk_job_done(done),
                 Some(()) = OptionFuture::from(disk_job_due.map(sleep_until)) => self.start_disk_job(),
                 Some(()) = OptionFuture::from(self.interim_statuses_due.map(sleep_until)) => self.release_interim_statuses(),
@@ -293,7 +306,6 @@ impl Reconciler {
             let recorded = record.status.state;
             self.add(id, record, None, TaskGoal::Removed, recorded);
         }
-        self.publish_held_ports();
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
             self.start_actor(id, Observation::Unknown);
         }
@@ -326,13 +338,12 @@ impl Reconciler {
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
         let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
-        // Comes before the new actors start, so that they wait for the ports of stopping tasks.
-        self.publish_held_ports();
+        self.has_full_assignment |= complete;
+        self.update_start_permissions();
         for (id, observed) in added {
             self.start_actor(id, observed);
         }
         if complete {
-            self.has_full_assignment = true;
             self.list_now.notify_one();
         }
         Ok(())
@@ -352,7 +363,7 @@ impl Reconciler {
     }
 
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
-        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, halt: false };
+        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false };
         let (directives, _) = watch::channel(directive);
         let entry =
             TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };
@@ -392,27 +403,20 @@ impl Reconciler {
         });
     }
 
-    fn publish_held_ports(&self) {
-        let stopping = self.tasks.values().filter(|entry| entry.goal() >= TaskGoal::Stopped && !entry.record.status.state.is_terminal());
-        let held: BTreeSet<HostPort> = stopping.flat_map(|entry| entry.record.held_ports()).collect();
-        send_if_changed(&self.held_ports, held);
-    }
-
     fn on_actor_report(&mut self, report: Report) {
         match report {
             Report::Changed(id, record) => {
                 let Some(entry) = self.tasks.get_mut(&id) else {
                     return;
                 };
-                let had_ports = entry.record.held_ports().next().is_some();
                 entry.record = *record;
                 let is_interim = entry.has_interim_status();
                 entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
-                let has_ports = entry.record.held_ports().next().is_some();
+                let has_ended = entry.record.status.state.is_terminal();
                 let saved = self.records.save_record(id, &entry.record);
                 self.schedule_flush(saved);
-                if has_ports || had_ports {
-                    self.publish_held_ports();
+                if has_ended {
+                    self.update_start_permissions();
                 }
                 if is_interim {
                     self.interim_statuses_due.get_or_insert_with(|| Instant::now() + INTERIM_STATUS_DELAY);
@@ -423,11 +427,12 @@ impl Reconciler {
             Report::Forgotten(id) => {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
-                self.publish_held_ports();
+                self.listed_as_running.iter_mut().for_each(|running| running.retain(|task| *task != id));
                 // The task may have been assigned again during its removal.
                 if let Some(observed) = self.add_assigned(id) {
                     self.start_actor(id, observed);
                 }
+                self.update_start_permissions();
             }
         }
     }
@@ -443,6 +448,9 @@ impl Reconciler {
     fn on_engine_update(&mut self, update: EngineUpdate) {
         match update {
             EngineUpdate::Event(ContainerEvent { task, kind }) => {
+                if matches!(kind, ContainerEventKind::Died { .. }) {
+                    self.on_container_ended(task);
+                }
                 let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
@@ -456,6 +464,8 @@ impl Reconciler {
                 }
             }
             EngineUpdate::Listed(list) => {
+                self.listed_as_running = Some(list.iter().filter(|container| container.running).map(|container| container.task).collect());
+                self.update_start_permissions();
                 self.reconcile_containers(&list);
                 self.remove_stale_files(&list);
             }
@@ -505,7 +515,7 @@ impl Reconciler {
         let known: BTreeSet<TaskId> =
             live.chain(list.iter().filter(|container| container.running).map(|container| container.task)).collect();
         let executor = Arc::clone(&self.context.executor);
-        self.file_cleanups.spawn(async move {
+        self.cleanups.spawn(async move {
             if let Err(error) = executor.remove_stale_files(&known).await {
                 tracing::warn!(error = %chain(&error), "could not remove stale task files");
             }
@@ -517,12 +527,13 @@ impl Reconciler {
             return;
         }
         tracing::warn!(task = %container.task, container = ?container.id, "removing a container of a task that this node does not have");
-        let (executor, id) = (Arc::clone(&self.context.executor), container.id.clone());
+        let (executor, container) = (Arc::clone(&self.context.executor), container.clone());
         self.removals.spawn(async move {
-            if let Err(error) = executor.remove(&id).await {
-                tracing::warn!(container = ?id, error = %chain(&error), "could not remove a container");
+            let removed = stop_and_remove(&*executor, &container).await;
+            if let Err(error) = &removed {
+                tracing::warn!(container = ?container.id, error = %chain(error), "could not remove a container");
             }
-            id
+            (container, removed.is_ok())
         });
     }
 

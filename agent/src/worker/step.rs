@@ -57,8 +57,8 @@ pub(crate) struct StepInput<'a> {
     /// Comes from the container's `die` event.
     pub(crate) reported_exit_code: Option<i64>,
     pub(crate) image_ready: bool,
-    /// A task that is being stopped still holds one of this task's host ports.
-    pub(crate) port_held: bool,
+    /// A container that must stop first may still run.
+    pub(crate) start_blocked: bool,
     /// A manager has sent this process an assignment, so a failed task can be replaced.
     pub(crate) has_assignment: bool,
 }
@@ -133,7 +133,7 @@ fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Missing => Action::EnsureImage,
         Observation::Present(container) => match &container.phase {
             Phase::Created if record.status.state < TaskState::Ready => Action::Transition(Transition::to(TaskState::Ready, "prepared")),
-            Phase::Created if input.goal == TaskGoal::Ready || input.port_held => Action::Wait,
+            Phase::Created if input.goal == TaskGoal::Ready || input.start_blocked => Action::Wait,
             // A container that has already run was started by this agent before it lost its record.
             Phase::Created | Phase::Running(_) | Phase::Exited(_) => Action::Transition(Transition::to(TaskState::Starting, "starting")),
         },
@@ -145,7 +145,7 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Unknown | Observation::Stale => Action::Inspect,
         Observation::Missing => Action::Transition(after_loss(record, input)),
         Observation::Present(container) => match &container.phase {
-            Phase::Created if input.port_held => Action::Wait,
+            Phase::Created if input.start_blocked => Action::Wait,
             Phase::Created => Action::Start,
             Phase::Exited(_) => Action::Transition(after_exit(record, container)),
             Phase::Running(running) => match running.health {

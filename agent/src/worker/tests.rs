@@ -11,6 +11,7 @@ use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, 
 use tempfile::TempDir;
 
 mod losses;
+mod predecessors;
 
 /// Long enough for all pending work to finish.
 const SETTLED: Duration = Duration::from_secs(120);
@@ -501,7 +502,9 @@ async fn clearing_removes_all_containers_or_leaves_the_tasks_running() {
     fixture.engine.set_down(false);
     fixture.engine.exit(task(1).id, 1, String::new());
     fixture.reaches(task(1).id, TaskState::Failed).await;
+    fixture.engine.take_operations();
     fixture.worker.clear().await.expect("the engine is there");
+    assert!(verbs(&fixture.engine.take_operations()).contains(&"stop"), "the running task was killed");
     assert_eq!(fixture.engine.state().containers.len(), 0);
     assert_eq!(fixture.worker.generation(), Generation::of(0));
     assert_eq!(fixture.worker.unreported().await, []);

@@ -68,7 +68,7 @@ impl NodeLoop {
             if !force {
                 return Err(LeaveError::Containers(error));
             }
-            tracing::error!(error, "could not remove this node's task containers; remove them manually");
+            tracing::error!(error, "could not remove this node's task containers; they stop when this host joins a swarm again");
         }
         // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };

@@ -1,16 +1,31 @@
 //! Converts the engine's inspect and list responses into the executor's container types.
 
-use super::super::{Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus};
-use crate::task_labels::{LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports};
+use super::super::{
+    Container, ContainerId, ExitStatus, Health, ListedContainer, Phase, RunningStatus, container_config::DEFAULT_STOP_GRACE,
+};
+use crate::task_labels::{LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text, parse_ports};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum,
     PortBinding, PortMap,
 };
-use std::collections::BTreeMap;
-use swarm_types::{PortConfig, PublishMode, TaskId};
+use std::{collections::BTreeMap, time::Duration};
+use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
 
 pub(super) fn is_task(summary: &ContainerSummary) -> bool {
     summary.labels.as_ref().and_then(|labels| labels.get(LABEL_TASK_ID)).is_some_and(|id| !id.is_empty())
+}
+
+/// Whether the agent with this driver name created the container, and did so as another node than `current`.
+pub(super) fn is_of_former_node(summary: &ContainerSummary, driver: &str, current: Option<NodeId>) -> bool {
+    let label = |name| summary.labels.as_ref().and_then(|labels| labels.get(name));
+    let mut creators = summary.names.iter().flatten().map(|name| creator_text(driver, name.trim_start_matches('/')));
+    let node = label(LABEL_NODE_ID).and_then(|id| NodeId::parse(id).ok());
+    creators.any(|creator| label(LABEL_CREATOR) == Some(&creator)) && node.is_some() && node != current
+}
+
+pub(super) fn stop_grace(inspected: &ContainerInspectResponse) -> Duration {
+    let seconds = inspected.config.as_ref().and_then(|config| u64::try_from(config.stop_timeout?).ok());
+    seconds.map_or(DEFAULT_STOP_GRACE, Duration::from_secs)
 }
 
 fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = PortConfig> {
@@ -190,6 +205,25 @@ mod tests {
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
         let got = view(json!({"Id": "c0ffee", "State": state, "Config": config})).map(|container| container.phase);
         assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports })));
+    }
+
+    #[test]
+    fn only_this_agent_s_containers_belong_to_a_former_node() {
+        let (current, former) = (NodeId::from_random([1; 16]), NodeId::from_random([2; 16]));
+        for (case, name, creator, node, expected) in [
+            ("former node", "/db.1.a", Some("sw1/db.1.a"), former, true),
+            ("current node", "/db.1.a", Some("sw1/db.1.a"), current, false),
+            ("another agent", "/db.1.a", Some("sw2/db.1.a"), former, false),
+            ("Docker Swarm", "/db.1.a", None, former, false),
+            ("labels of a committed image", "/db.1.b", Some("sw1/db.1.a"), former, false),
+        ] {
+            let mut summary = json!({"Names": [name], "Labels": {LABEL_NODE_ID: node}});
+            if let Some(creator) = creator {
+                summary["Labels"][LABEL_CREATOR] = creator.into();
+            }
+            let summary = serde_json::from_value(summary).expect("as the engine writes it");
+            assert_eq!(is_of_former_node(&summary, "sw1", Some(current)), expected, "{case}");
+        }
     }
 
     #[test]

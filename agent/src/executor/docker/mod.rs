@@ -26,12 +26,12 @@ use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
 };
-use crate::task_labels::{LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID};
+use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
 use crate::{images::Images, network::NetworkStatus};
 use bollard::{
     Docker,
     errors::Error as BollardError,
-    models::{ContainerCreateBody, ContainerCreateResponse, EventMessage, Mount},
+    models::{ContainerCreateBody, ContainerCreateResponse, ContainerSummary, EventMessage, Mount},
     query_parameters::{
         CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
         StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
@@ -173,6 +173,7 @@ impl DockerExecutor {
         let setup = self.ensure_network_setup(&engine, config).await?;
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
+        body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver, &config.name));
         let files = self.file_mounts(config).await?;
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
@@ -221,12 +222,12 @@ impl DockerExecutor {
         Ok(container)
     }
 
-    async fn list(&self, label: String) -> Result<Vec<ListedContainer>, ExecutorError> {
+    async fn list(&self, label: String, filter: impl Fn(&&ContainerSummary) -> bool) -> Result<Vec<ListedContainer>, ExecutorError> {
         let engine = self.client.engine().await?;
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         match engine.docker().list_containers(Some(options)).await {
-            Ok(list) => Ok(list.iter().filter_map(container_state::listed_container).collect()),
+            Ok(list) => Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect()),
             Err(error) => Err(self.client.classify_error(&engine, error)),
         }
     }
@@ -296,6 +297,13 @@ impl Executor for DockerExecutor {
             let stopped = docker.stop_container(id.as_str(), Some(options)).await;
             self.ignore_not_found(&engine, stopped)
         }))
+    }
+
+    fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration> {
+        Box::pin(async move {
+            let inspected = self.client.inspect_container(&self.client.engine().await?, id.as_str()).await?;
+            Ok(inspected.as_ref().map(container_state::stop_grace).unwrap_or_default())
+        })
     }
 
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
@@ -381,7 +389,7 @@ impl Executor for DockerExecutor {
 
     fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>> {
         Box::pin(async move {
-            match self.list(format!("{LABEL_TASK_ID}={task}")).await?.first() {
+            match self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.first() {
                 Some(listed) => self.inspect(&listed.id).await,
                 None => Ok(None),
             }
@@ -389,7 +397,11 @@ impl Executor for DockerExecutor {
     }
 
     fn list_containers(&self, node: NodeId) -> ExecutorFuture<'_, Vec<ListedContainer>> {
-        Box::pin(self.list(format!("{LABEL_NODE_ID}={node}")))
+        Box::pin(self.list(format!("{LABEL_NODE_ID}={node}"), |_| true))
+    }
+
+    fn list_former_containers(&self, current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>> {
+        Box::pin(self.list(LABEL_CREATOR.to_owned(), move |summary| container_state::is_of_former_node(summary, &self.driver, current)))
     }
 
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {

@@ -1,6 +1,7 @@
 //! Halts the actors when the worker shuts down, and removes all containers when the node leaves.
 
 use super::Reconciler;
+use crate::executor::stop_and_remove_all;
 use crate::network::NetworkConfig;
 use crate::worker::{WorkerError, step::Observation};
 use std::time::Duration;
@@ -57,7 +58,6 @@ impl Reconciler {
         self.has_full_assignment = false;
         self.generation.send_replace(Generation::default());
         self.networks.send_replace(NetworkConfig::NoCluster);
-        self.publish_held_ports();
         self.schedule_flush(self.records.clear(self.context.node_id));
         Ok(())
     }
@@ -65,13 +65,12 @@ impl Reconciler {
     async fn remove_all(&self) -> Result<(), WorkerError> {
         let executor = &self.context.executor;
         for _ in 0..CLEARING_ROUNDS_MAX {
-            let list = executor.list_containers(self.context.node_id).await?;
+            let mut list = executor.list_containers(self.context.node_id).await?;
+            list.extend(executor.list_former_containers(Some(self.context.node_id)).await?);
             if list.is_empty() {
                 return Ok(());
             }
-            let removed = list.iter().map(|container| executor.remove(&container.id));
-            let results = futures_util::future::join_all(removed).await;
-            results.into_iter().collect::<Result<(), _>>()?;
+            stop_and_remove_all(&**executor, &list).await?;
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ fn ended(exit_code: i64) -> Observation {
 }
 
 fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
-    StepInput { goal, observed, reported_exit_code: None, image_ready: false, port_held: false, has_assignment: true }
+    StepInput { goal, observed, reported_exit_code: None, image_ready: false, start_blocked: false, has_assignment: true }
 }
 
 fn next(state: TaskState, goal: TaskGoal, observed: &Observation) -> Action {
@@ -81,7 +81,7 @@ fn a_prepared_task_waits_until_its_goal_is_running() {
 fn nothing_starts_while_a_task_that_stops_holds_the_port() {
     let created = present(Phase::Created);
     for state in [TaskState::Ready, TaskState::Starting] {
-        let held = StepInput { port_held: true, ..input(TaskGoal::Running, &created) };
+        let held = StepInput { start_blocked: true, ..input(TaskGoal::Running, &created) };
         assert_eq!(step(&record(state), &held), Action::Wait);
     }
 }

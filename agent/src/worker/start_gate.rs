@@ -1,0 +1,33 @@
+//! Decides whether a task may start, or must wait for a container that is being stopped. Performs no I/O.
+//!
+//! The managers cannot order the two after a partition or a restore, because they have given up the old task or never knew it.
+
+use super::record::{HostPort, TaskRecord};
+use std::collections::BTreeSet;
+
+/// The slots and the host ports of the tasks that are being stopped. The old task of a start-first update is not among them.
+#[derive(Default)]
+pub(super) struct StartGate<'a> {
+    slots: BTreeSet<&'a str>,
+    ports: BTreeSet<HostPort>,
+}
+
+impl<'a> StartGate<'a> {
+    pub(super) fn new(stopping: impl Iterator<Item = &'a TaskRecord>) -> Self {
+        let mut gate = Self::default();
+        for record in stopping {
+            gate.slots.insert(slot_name(record));
+            gate.ports.extend(record.held_ports());
+        }
+        gate
+    }
+
+    pub(super) fn admits(&self, record: &TaskRecord) -> bool {
+        !self.slots.contains(slot_name(record)) && !record.host_ports.iter().any(|port| self.ports.contains(port))
+    }
+}
+
+/// Returns `<service>.<slot>`. A service that is created again under its name uses the same volumes, so the service id does not count.
+fn slot_name(record: &TaskRecord) -> &str {
+    record.name.rsplit_once('.').map_or(&record.name, |(slot, _)| slot)
+}
