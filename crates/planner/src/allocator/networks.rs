@@ -1,8 +1,8 @@
 //! Creates and removes cluster networks, and allocates their subnets and VNIs.
 //!
 //! The search for a free subnet or VNI starts after that of the newest network, so released values are reused late. A removed network is
-//! hidden at once and stays stored until no task has an address on it. The allocator skips its subnets and VNI meanwhile, but an operator
-//! may request them explicitly.
+//! hidden at once and stays stored until no task has an address on it. The allocator skips its VNI meanwhile, and its subnets while others
+//! are free. An operator may request both explicitly.
 
 use super::addresses::has_ingress_ports;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -163,9 +163,11 @@ fn with_default_gateway(subnet: IpNet) -> Subnet {
     Subnet { subnet, gateway: default_gateway(&subnet), range: None, reserved: std::collections::BTreeMap::new() }
 }
 
-/// Returns the first subnet after that of the newest network that overlaps no network and contains no node address.
+/// Returns the first subnet after that of the newest network that overlaps no network and contains no node address. The subnets of removed
+/// networks are the last choice. Their reuse is safe, because each network has its own VNI and namespace.
 fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
-    let taken: Vec<IpNet> = state.networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
+    let taken: Vec<IpNet> = state.live_networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
+    let released: Vec<IpNet> = state.networks().filter(|n| n.removed_at.is_some()).flat_map(|n| &n.subnets).map(|s| s.subnet).collect();
     let nodes: Vec<std::net::IpAddr> = state.nodes().filter_map(|n| n.data_path_addr.or_else(|| n.api.status.addr.parse().ok())).collect();
     let is_free = |net: &IpNet| !taken.iter().any(|t| overlap(t, net)) && !nodes.iter().any(|node| net.contains(node));
     let pool_of = |net: &IpNet| {
@@ -178,7 +180,8 @@ fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = 
     };
     let last = newest_first.iter().flat_map(|n| &n.subnets).map(|s| s.subnet).find(pool_of);
     let following = last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
-    following.chain(all.clone()).find(is_free)
+    let mut free = following.chain(all.clone()).filter(is_free);
+    free.clone().find(|net| !released.iter().any(|other| overlap(other, net))).or_else(|| free.next())
 }
 
 /// Returns the subnets of the cluster's address pools, in order.

@@ -294,6 +294,33 @@ fn a_removed_network_is_kept_until_its_tasks_are_gone_and_some_time_more() {
 }
 
 #[test]
+fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
+    let mut world = World::with_nodes(1);
+    world.history_limit(5);
+    let mut cluster = (**world.state.cluster().expect("a cluster")).clone();
+    cluster.api.default_addr_pool = vec!["10.9.0.0/22".into()];
+    world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+    let create = |world: &mut World, number: u8| {
+        let create = swarm_types::NetworkCreate { name: format!("n{number}"), driver: "overlay".into(), ..Default::default() };
+        let checked = swarm_types::validate::check_network(create).expect("the request is valid");
+        world.now = world.now.after(std::time::Duration::from_secs(1));
+        let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [number; 16]).ok()?;
+        world.commit(Actor::Operator, changes);
+        world.state.network(id).cloned()
+    };
+    create(&mut world, 1).expect("a free subnet");
+    let mut subnets = Vec::new();
+    for number in 2..9 {
+        let network = create(&mut world, number).expect("a free or a released subnet");
+        subnets.push(network.subnets[0].subnet.to_string());
+        let (_, changes) = swarm_planner::remove_network(&world.state, &network, world.now).expect("the network is unused");
+        world.commit(Actor::Operator, changes);
+    }
+    assert_eq!(subnets, [1, 2, 3, 1, 2, 3, 1].map(|third| format!("10.9.{third}.0/24")));
+    assert_eq!((9..14).filter_map(|number| create(&mut world, number)).count(), 3, "live networks never overlap");
+}
+
+#[test]
 fn address_allocation_does_not_change_the_network_version() {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
