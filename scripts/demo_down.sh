@@ -67,7 +67,9 @@ remove_networks() {
 			iptables -w -D FORWARD "$direction" "$device" -j ACCEPT 2>/dev/null || true
 		done
 	done
-	nft delete table ip "$prefix" 2>/dev/null || true
+	for table in "$prefix" "$prefix-isolation"; do
+		nft delete table ip "$table" 2>/dev/null || true
+	done
 	if engine_is_up; then
 		for id in $(engine network ls --quiet --filter "driver=$prefix"); do
 			engine network rm "$id" >/dev/null 2>&1 || true

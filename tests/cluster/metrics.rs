@@ -110,7 +110,7 @@ fn connections_and_repairs_are_counted(cluster: &Cluster) -> Result<()> {
     expect_metric(cluster, 2, AGENT, r#"swarm_task_network_sent_bytes_total{stack="",service="vote",slot="1"}"#, |bytes| bytes > 300.0)?;
 
     let before = expect_metric(cluster, 1, AGENT, "swarm_dataplane_repairs_total", |_| true)?;
-    cluster.host(1).sh("nft delete $(nft list tables ip | grep ' sw')")?.ok()?;
+    cluster.host(1).sh("nft delete $(nft list tables ip | grep -x 'table ip sw......')")?.ok()?;
     expect_metric(cluster, 1, AGENT, "swarm_dataplane_repairs_total", |repairs| repairs > before).map(drop)
 }
 

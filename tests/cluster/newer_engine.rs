@@ -25,6 +25,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the mesh reaches tasks of either engine, which see the client", the_mesh_reaches_both_engines),
     ("the agent shows the containers of either engine as tasks", containers_are_tasks),
     ("the manager reaches the containers of either engine", remote_access_reaches_both_engines),
+    ("a container that connects later resolves names on either engine", later_connections_resolve_names),
     ("nothing is left on either engine", nothing_is_left),
     ("volumes, disk usage and pruning", |cluster| crate::swarm_cli::host_commands(cluster, 2)),
 ];
@@ -49,6 +50,20 @@ pub(crate) fn mixed_cluster() -> Result<Cluster> {
     let minor: u32 = api.split('.').nth(1).context("no API version")?.parse()?;
     ensure!(minor >= 44, "API {api} is older than 1.44");
     Ok(cluster)
+}
+
+fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
+    let docker = |host, line: &str| cluster.docker(host, &line.split(' ').collect::<Vec<_>>())?.ok();
+    docker(1, "network create --driver overlay --attachable later")?;
+    for host in [1, 2] {
+        docker(host, &format!("run --detach --name late{host} --hostname name{host} {WEB_1}"))?;
+        docker(host, &format!("network connect later late{host}"))?;
+    }
+    for (host, other) in [(1, 2), (2, 1)] {
+        cluster.until("the other host name resolves", TIMEOUT, || docker(host, &format!("exec late{host} nslookup name{other}")))?;
+    }
+    [1, 2].into_iter().try_for_each(|host| docker(host, &format!("rm --force late{host}")).map(drop))?;
+    docker(1, "network rm later").map(drop)
 }
 
 fn remote_access_reaches_both_engines(cluster: &Cluster) -> Result<()> {
@@ -102,7 +117,8 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     let tasks = tasks(cluster)?;
     let addresses = |task: &TaskContainer| -> Vec<String> {
         let attached = task.task["NetworksAttachments"].as_array().cloned().unwrap_or_default();
-        attached.iter().filter_map(|a| a["Addresses"][0].as_str()?.split('/').next().map(str::to_owned)).collect()
+        let overlays = attached.iter().filter(|a| a["Network"]["Spec"]["Name"] != "ingress");
+        overlays.filter_map(|a| a["Addresses"][0].as_str()?.split('/').next().map(str::to_owned)).collect()
     };
     for (from, to) in [(&tasks[0], &tasks[1]), (&tasks[1], &tasks[0])] {
         let own = from.exec(cluster, &["ip", "-o", "address"])?;

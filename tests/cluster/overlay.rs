@@ -2,6 +2,7 @@
 
 mod attachable;
 mod faults;
+mod isolation;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,16 +26,19 @@ const PUBLISHED_PORT: u16 = 18_080;
 
 const CHECKS: &[Check<Cluster>] = &[
     ("tasks of one network reach each other by address", tasks_reach_each_other),
-    ("networks are isolated", networks_are_isolated),
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("names resolve to VIPs and tasks", names_resolve),
     ("a task is on two networks at once", two_networks),
     ("a published port preserves the client address on every node", the_mesh_preserves_client_addresses),
+    ("every cell of the isolation table holds", isolation::the_isolation_table_holds),
     ("the list merges engine and cluster networks", networks_are_one_list),
     ("external changes are repaired", faults::external_changes_are_repaired),
     ("tasks survive the deletion of namespaces", faults::tasks_survive_deleted_namespaces),
     ("a port conflict shows in the node status", faults::a_port_conflict_shows_in_the_node_status),
+    ("a published port stays ours while the agent restarts", faults::a_published_port_stays_ours),
+    ("forwarding is restored at once", faults::forwarding_is_restored),
     ("standalone containers attach", attachable::containers_attach),
+    ("containers that connect later resolve names", attachable::later_connections_resolve_names),
     ("invalid attachments are rejected", attachable::invalid_attachments_are_rejected),
     ("no container address leaks", attachable::no_address_leaks),
     ("traffic flows while agents are down", traffic_survives_agent_restarts),
@@ -104,15 +108,6 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     let (_, inspected) = inspect_container(cluster, &cluster.running_tasks("web")?[0])?;
     let networks = inspected["NetworkSettings"]["Networks"].as_object().context("networks")?;
     ensure!(networks.contains_key("front"), "the network is shown by its name: {networks:?}");
-    Ok(())
-}
-
-fn networks_are_isolated(cluster: &Cluster) -> Result<()> {
-    let lone = one_endpoint(cluster, "lone")?;
-    for endpoint in task_endpoints(cluster, "web")? {
-        let response = http_get(cluster, &lone, endpoint.addresses[0].into(), "/");
-        ensure!(response.is_err(), "a task of another network got {response:?} of {endpoint:?}");
-    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Replaces backing networks with cluster networks in the engine's descriptions of containers and in its events. Does no I/O.
 
 use super::backing::{BackingNetworks, cluster_name};
-use crate::network::{AttachRequest, OPTION_ADDRESS, OPTION_CONTAINER, is_driver_name};
+use crate::network::{AttachRequest, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_CONTAINER, is_driver_name};
 use crate::task_labels::LABEL_TASK_ID;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
@@ -12,6 +12,8 @@ const OPTION_PREFIX: &str = "swarm.";
 
 /// Rewrites an inspected or a listed container.
 pub(super) fn show_cluster_networks(container: &mut Value, backing: &BackingNetworks) {
+    hide_resolver_label(container, "/Labels");
+    hide_resolver_label(container, "/Config/Labels");
     if container["HostConfig"]["Dns"].is_array()
         && let Some(servers) = requested_dns(container, backing)
     {
@@ -37,6 +39,12 @@ pub(super) fn show_cluster_networks(container: &mut Value, backing: &BackingNetw
                 container["HostConfig"]["NetworkMode"] = name.into();
             }
         }
+    }
+}
+
+fn hide_resolver_label(object: &mut Value, pointer: &str) {
+    if let Some(labels) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
+        labels.remove(LABEL_RESOLVER);
     }
 }
 
@@ -96,6 +104,7 @@ pub(super) fn network_of_event(event: &Value) -> Option<&str> {
 }
 
 pub(super) fn show_cluster_event(event: &mut Value, backing: &BackingNetworks) {
+    hide_resolver_label(event, "/Actor/Attributes");
     let Some(cluster_id) = network_of_event(event).and_then(|id| backing.cluster_id(id)) else { return };
     event["Actor"]["ID"] = cluster_id.into();
     let attributes = &mut event["Actor"]["Attributes"];

@@ -17,13 +17,14 @@ use super::{
     task_containers::is_task,
 };
 use crate::backend::BufferedResponse;
-use crate::network::{AttachRequest, ContainerDns, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
+use crate::network::{AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkSetupError, Networks, OPTION_CONTAINER, RESOLV_CONF};
 use crate::task_labels::{LABEL_NODE_ID, LABEL_TASK_ID};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeSet, net::IpAddr};
+use swarm_dataplane::dns::EMBEDDED_RESOLVER;
 use swarm_protocol::NodeNetwork;
 use swarm_types::{ContainerSpec, DnsConfig};
 
@@ -66,16 +67,18 @@ impl Gateway {
             return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?));
         };
         let (name, query) = ensure_name(&target.query);
-        let attachment = AttachRequest {
-            container: format!("{:032x}", rand::random::<u128>()),
-            name,
-            servers: servers_of(&config),
-            ..AttachRequest::default()
-        };
         // The DNS server of any one network answers for all networks of the container.
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) = found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
         let resolving = networks.container_dns(network, &spec_of(&config)).await.map_err(|error| failure(requested, &error))?;
+        let attachment = AttachRequest {
+            container: format!("{:032x}", rand::random::<u128>()),
+            name,
+            servers: servers_of(&config),
+            hostname: text(&config["Hostname"]),
+            resolver: resolving.as_ref().and_then(|resolving| resolving.servers.first()?.parse().ok()),
+            ..AttachRequest::default()
+        };
         tracing::debug!(container = attachment.name, network = first, "creating a container on a cluster network");
         // A request may refer to one network both by name and by id.
         for name in found.iter().map(|(_, name, _)| name).collect::<BTreeSet<_>>() {
@@ -109,6 +112,8 @@ impl Gateway {
             container: text(&inspected["Id"]),
             name: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
             servers: upstream_servers(&inspected, &network),
+            hostname: text(&inspected["Config"]["Hostname"]),
+            resolver: assigned_gateway(&inspected).or((!is_task(&inspected["Config"])).then_some(EMBEDDED_RESOLVER)),
             ..AttachRequest::default()
         };
         let reservation = networks.ensure_engine_network(&network).await.map_err(|error| failure(&requested, &error))?;
@@ -239,8 +244,14 @@ fn servers_of(container: &Value) -> Vec<IpAddr> {
 /// Returns the user's DNS servers of an existing container. The engine has the agent's server instead, which must not forward to itself.
 fn upstream_servers(container: &Value, network: &NodeNetwork) -> Vec<IpAddr> {
     let mut servers = attach_request_of(container).map_or_else(|| servers_of(container), |request| request.servers);
+    servers.retain(|server| assigned_gateway(container) != Some(*server));
     servers.retain(|server| network.subnets.iter().all(|subnet| subnet.gateway != *server));
     servers
+}
+
+/// Returns the gateway that an existing container got as its DNS server. An image may have inherited the label from another container.
+fn assigned_gateway(container: &Value) -> Option<IpAddr> {
+    text(&container["Config"]["Labels"][LABEL_RESOLVER]).parse().ok().filter(|gateway| servers_of(container) == [*gateway])
 }
 
 /// Extracts the fields that affect DNS.
@@ -286,6 +297,7 @@ fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
 }
 
 fn set_dns(config: &mut Value, resolving: ContainerDns) {
+    object(config, "Labels")[LABEL_RESOLVER] = resolving.servers.first().cloned().into();
     let host = object(config, "HostConfig");
     let mounted = texts(&host["Binds"]).iter().any(|bind| bind.split(':').nth(1) == Some(RESOLV_CONF))
         || host["Mounts"].as_array().is_some_and(|mounts| mounts.iter().any(|mount| mount["Target"] == RESOLV_CONF));

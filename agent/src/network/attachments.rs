@@ -375,7 +375,8 @@ fn warn_if_unsaved(written: io::Result<()>) {
 }
 
 fn wire_request(network: NetworkId, request: &AttachRequest, addresses: Vec<IpAddr>) -> swarm_protocol::AttachRequest {
-    let AttachRequest { container, name, aliases, .. } = request.clone();
+    let AttachRequest { container, name, mut aliases, hostname, .. } = request.clone();
+    aliases.extend((!hostname.is_empty()).then_some(hostname));
     swarm_protocol::AttachRequest { container, name, network: network.to_string(), addresses, aliases }
 }
 

@@ -7,7 +7,8 @@
 //! - within 5 s of the agent's own changes, whose events hide those of external changes;
 //! - before a container is connected to a network that does not exist yet.
 //!
-//! While another process holds a needed resource, such as a published port, the retries back off to 30 s.
+//! Between the passes the loop polls the host's forwarding and the occupied published ports ([`Dataplane::poll`]). While another process
+//! holds any other needed resource, the retries back off to 30 s.
 
 use super::{
     config::{MemberConfig, NetworkConfig},
@@ -29,10 +30,12 @@ use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, sleep_until},
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(15);
+/// Leaves most of a second for the pass that publishes a freed port.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay after an external change, so that one pass handles related changes.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// Limits the CPU that a stream of external changes can consume.
@@ -154,8 +157,11 @@ impl DataplaneLoop {
 
     /// Runs until a channel closes, and leaves the kernel state in place.
     pub(super) async fn run(mut self) {
+        let mut poll_timer = interval(POLL_INTERVAL);
+        poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let external_change = lock(&self.watch).changed();
+            let has_mesh = self.plan.as_ref().is_some_and(|plan| plan.desired.mesh.is_some());
             tokio::select! {
                 // Unbiased, so that a stream of config changes cannot starve link requests. `create_link` reconciles by itself if needed.
                 changed = self.config.changed() => {
@@ -163,9 +169,7 @@ impl DataplaneLoop {
                         return;
                     }
                     if !self.confirm_if_unchanged() {
-                        // Check first: a pass discards the pending kernel events.
-                        let has_external_change = lock(&self.watch).take_changed();
-                        if has_external_change { self.full_pass().await } else { self.incremental_pass().await }
+                        self.apply_change().await;
                     }
                 }
                 request = self.requests.recv() => match request {
@@ -174,6 +178,32 @@ impl DataplaneLoop {
                 },
                 () = external_change => self.schedule_full_pass((Instant::now() + DEBOUNCE).max(self.last_pass_at + RECONCILE_INTERVAL_MIN)),
                 () = sleep_until(self.next_full_pass_at) => self.full_pass().await,
+                _ = poll_timer.tick(), if has_mesh => self.poll().await,
+            }
+        }
+    }
+
+    async fn apply_change(&mut self) {
+        // Check first: a pass discards the pending kernel events.
+        let has_external_change = lock(&self.watch).take_changed();
+        if has_external_change { self.full_pass().await } else { self.incremental_pass().await }
+    }
+
+    async fn poll(&mut self) {
+        match self.blocking(Dataplane::poll).await {
+            Ok((report, needs_pass)) => {
+                for repair in &report.repairs {
+                    tracing::warn!(repair, "repaired an external change");
+                    self.status.send_modify(|status| status.repaired += 1);
+                }
+                if needs_pass {
+                    self.apply_change().await;
+                }
+            }
+            // The pass reports the cause in the node's status.
+            Err(error) => {
+                tracing::debug!(error = %chain(&error), "could not poll the routing mesh");
+                self.schedule_full_pass(self.last_pass_at + RETRY_AFTER);
             }
         }
     }

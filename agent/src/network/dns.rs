@@ -3,6 +3,8 @@
 //! The tables are updated before the kernel and do not wait for it. A task that goes out of service loses its names immediately. The server
 //! answers a task as soon as the config contains it, so a container can resolve names from its first instruction.
 
+pub(super) mod redirects;
+
 use super::{
     attachments::NameServers,
     config::{MemberConfig, NetworkConfig},
@@ -171,7 +173,9 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
             ClientId::Container(name) => servers.get(name),
         };
         let forward = forward(&endpoints, servers);
-        let networks = endpoints.iter().map(|endpoint| endpoint.table.network.id.to_string()).collect();
+        // Tasks do not reach each other on the ingress network, so its names would only hide those of the upstream servers.
+        let named = endpoints.iter().filter(|endpoint| !endpoint.table.network.ingress);
+        let networks = named.map(|endpoint| endpoint.table.network.id.to_string()).collect();
         let client = Arc::new(Client { networks, forward });
         for endpoint in endpoints {
             let clients = clients.entry(endpoint.table.network.id.to_string()).or_default();
@@ -193,10 +197,10 @@ enum ClientId<'a> {
     Container(&'a str),
 }
 
-/// Returns this node's clients with their networks in lookup order: by name, with the ingress network last.
+/// Returns this node's clients with their networks in lookup order, which is by name.
 fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec<ClientEndpoint<'_>>> {
     let mut tables: Vec<_> = view.tables.values().collect();
-    tables.sort_by_key(|table| (table.network.ingress, &table.network.name));
+    tables.sort_by_key(|table| &table.network.name);
     let mut clients = BTreeMap::<ClientId<'_>, Vec<ClientEndpoint<'_>>>::new();
     for table in tables {
         for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node) {

@@ -264,7 +264,8 @@ mod tests {
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
         let (link, known) = (watch::Sender::default(), watch::Sender::default());
         let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), known.subscribe(), NameServers::default());
-        let driver = Driver::new(state, requests, attachments);
+        let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
+        let driver = Driver::new(state, requests, attachments, redirects);
         let network = NetworkId::from_random([1; 16]);
         let engine_network = ObservedNetwork { id: "n".into(), network: Some(network), is_node_local: false };
         let engine = Arc::new(ScriptedNetworks(

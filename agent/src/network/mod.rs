@@ -2,7 +2,7 @@
 //!
 //! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
 //! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
-//! - `dns` builds the DNS tables.
+//! - `dns` builds the DNS tables, and redirects the queries of containers that were connected later.
 //! - `driver` is dockerd's network driver and connects containers.
 //! - `attachments` reports standalone containers to the managers.
 //! - `container_recovery` restarts the standalone containers that dockerd gave up on.
@@ -43,7 +43,9 @@ pub use driver::standby::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, run_stan
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
 pub use options::AttachRequest;
-pub(crate) use options::{LABEL_NODE_LOCAL, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK};
+pub(crate) use options::{
+    LABEL_NODE_LOCAL, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
+};
 pub(crate) use plan::vxlan_port;
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
@@ -51,7 +53,7 @@ pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 
 use attachments::{Attachments, ManagerLink, NameServers};
 use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
-use dns::DnsService;
+use dns::{DnsService, redirects::DnsRedirects};
 use driver::{Driver, state::DriverState};
 use engine_network_gc::{CleanupState, EngineNetworkGc};
 use reservations::Reservations;
@@ -72,6 +74,8 @@ use tunnel_key::KeyFile;
 const REQUESTS_WAITING_MAX: usize = 64;
 /// How long leaving the cluster waits for the removal of the networks.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(10);
+/// The file in the state directory that lists the published ports of this node.
+const PORT_RECORD: &str = "published-ports.json";
 /// The subcommand that runs the userspace WireGuard tunnel.
 pub const TUNNEL_SUBCOMMAND: &str = "tunnel";
 #[derive(Debug, thiserror::Error)]
@@ -108,6 +112,7 @@ pub struct NetworkLoops {
     dataplane_loop: DataplaneLoop,
     driver: Driver,
     attachments: Arc<Attachments>,
+    redirects: Arc<DnsRedirects>,
     socket: PathBuf,
     dns: Arc<DnsService>,
     config: watch::Receiver<NetworkConfig>,
@@ -124,7 +129,8 @@ impl NetworkLoops {
     pub async fn run(self, socket: Option<UnixListener>, containers: Arc<dyn StandaloneContainers>) {
         let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
         let (dataplane_loop, driver, gc) = (self.dataplane_loop.run(), self.driver.serve(self.socket, socket), self.gc.run());
-        tokio::join!(dataplane_loop, driver, gc, dns::publish_changes(self.dns, self.config), self.attachments.run(&*containers), recovery);
+        let (names, redirects) = (dns::publish_changes(self.dns, self.config), self.redirects.run());
+        tokio::join!(dataplane_loop, driver, gc, names, redirects, self.attachments.run(&*containers), recovery);
     }
 }
 
@@ -170,7 +176,8 @@ impl Networks {
         if let Err(error) = tunnel.key.remove_temp_file() {
             tracing::warn!(%error, "could not remove the temporary WireGuard key file");
         }
-        let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir));
+        let dataplane =
+            Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir)).with_port_record(state_dir.join(PORT_RECORD));
         let state = DriverState::open(&state_dir.join(driver::state::STATE_FILE));
         let dataplane_loop =
             DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone())
@@ -178,7 +185,8 @@ impl Networks {
         let state = Arc::new(Mutex::new(state));
         let (link, link_rx) = watch::channel(ManagerLink::default());
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
-        let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments));
+        let redirects = DnsRedirects::new(Arc::clone(&dns), Arc::clone(&state), config_rx.clone());
+        let driver = Driver::new(state, requests.clone(), Arc::clone(&attachments), Arc::clone(&redirects));
         let socket = plugin_dir.join(format!("{}.sock", driver_name(state_dir)));
         let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());
         let reservations = Reservations::default();
@@ -190,7 +198,7 @@ impl Networks {
             missing: BTreeMap::new(),
             cleanup,
         };
-        let loops = NetworkLoops { dataplane_loop, driver, attachments, socket, gc, dns, config: config_rx };
+        let loops = NetworkLoops { dataplane_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
         let networks = Self {
             prefix,
             config: Arc::new(config),

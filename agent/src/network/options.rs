@@ -7,6 +7,8 @@ use std::net::IpAddr;
 pub(crate) const OPTION_NETWORK: &str = "swarm.network";
 /// Label of the engine network of a node-local network: the cluster network with the settings of this host, as JSON.
 pub(crate) const LABEL_NODE_LOCAL: &str = "com.docker.swarm.network.node-local";
+/// Label of a standalone container: the gateway that the agent set as its DNS server. It outlives the container's endpoints.
+pub(crate) const LABEL_RESOLVER: &str = "com.docker.swarm.network.resolver";
 /// Endpoint option of a task: its IPv4 address in CIDR notation.
 pub(crate) const OPTION_ADDRESS: &str = "swarm.address";
 /// Endpoint option of a task: its IPv6 address in CIDR notation, if the network has IPv6.
@@ -32,6 +34,13 @@ pub struct AttachRequest {
     /// Upstream DNS servers. If this is empty, the host's servers are used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<IpAddr>,
+    /// Resolves like an alias. Empty if the engine chooses it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
+    /// The address that must serve the cluster's names to the container: the gateway that it got at its creation, or else the embedded
+    /// resolver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolver: Option<IpAddr>,
 }
 
 impl AttachRequest {

@@ -1,10 +1,12 @@
-//! Reconciles the kernel with the desired state: first the tunnel, then each network, the routing mesh and the leftovers.
+//! Reconciles the kernel with the desired state: first the isolation and the tunnel, then each network, the routing mesh and the leftovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use crate::desired::{DesiredState, Family, Mesh, Network};
 use crate::error::{Error, chain};
+use crate::isolation::Isolation;
 use crate::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
 use crate::mesh;
 use crate::names::{Prefix, TUNNEL, VXLAN};
@@ -52,6 +54,7 @@ pub struct Dataplane {
     /// The address families for which iptables marks the packets to published ports; see `firewall`.
     marked: BTreeSet<Family>,
     ports: PortReservations,
+    isolation: Isolation,
     /// The address families for which the uplink is configured.
     pub(crate) uplinks: BTreeSet<Family>,
     /// The host has no objects of the routing mesh.
@@ -73,11 +76,18 @@ impl Dataplane {
             namespaces: BTreeMap::new(),
             marked: BTreeSet::new(),
             ports: PortReservations::default(),
+            isolation: Isolation::default(),
             uplinks: BTreeSet::new(),
             mesh_is_clear: false,
             tunnel: None,
             userspace_tunnel,
         }
+    }
+
+    /// Records this node's published ports in the file `path`, so that they stay its own across restarts.
+    #[must_use]
+    pub fn with_port_record(self, path: PathBuf) -> Self {
+        Self { ports: PortReservations::with_record(path), ..self }
     }
 
     /// Creates a watcher for external changes to this dataplane's objects.
@@ -106,6 +116,21 @@ impl Dataplane {
         self.pass(desired, PassScope::Incremental)
     }
 
+    /// Checks what no notification reports reliably: restores the host's forwarding, and reserves the published ports that have become
+    /// free. Also returns whether a port needs a pass. Cheap enough for several calls per second.
+    pub fn poll(&mut self) -> Result<(Report, bool), Error> {
+        let mut report = Report::default();
+        let needs_pass = self.host.enter(|| {
+            self.uplinks.iter().try_for_each(|family| mesh::ensure_forwarding(*family, &mut report))?;
+            Ok(self.ports.retry_blocked(self.prefix))
+        })?;
+        if needs_pass {
+            self.unfinished.entry(MESH.to_owned()).or_default();
+        }
+        report.end_step("routing mesh", true);
+        Ok((report, needs_pass))
+    }
+
     fn pass(&mut self, desired: &DesiredState, scope: PassScope) -> Report {
         let mut report = Report::default();
         let mut unfinished = BTreeMap::new();
@@ -115,6 +140,10 @@ impl Dataplane {
             report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
         }
         report.end_step("cluster networks", true);
+        if scope == PassScope::Full || !self.isolation.is_current(desired) {
+            let isolated = self.host.enter(|| self.isolation.ensure(self.prefix, desired, &mut report));
+            report.warnings.extend(isolated.err().map(|error| chain("containers are not isolated from cluster networks", &error)));
+        }
         let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
         self.ensure_tunnel(desired, &mut report);
         report.end_step("encrypted networks", is_tunnel_unchanged);
@@ -154,6 +183,7 @@ impl Dataplane {
     pub fn clear(&mut self) -> Result<(), Vec<String>> {
         self.last = None;
         let mut errors = self.remove_mesh();
+        errors.extend(self.ports.clear().err());
         errors.extend(self.stop_tunnel().err().map(|error| chain("encrypted networks", &error)));
         self.tables.clear();
         self.namespaces.clear();
@@ -163,12 +193,14 @@ impl Dataplane {
             }
             Err(error) => errors.push(chain("leftovers", &error)),
         }
+        errors.extend(self.host.enter(|| self.isolation.remove(self.prefix)).err().map(|error| chain("isolation of containers", &error)));
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
     /// Removes the routing mesh from the host and returns the errors.
     fn remove_mesh(&mut self) -> Vec<String> {
-        self.ports.clear();
+        self.ports.close(Family::V4);
+        self.ports.close(Family::V6);
         self.tables.retain(|(id, _), _| id != MESH);
         self.uplinks.clear();
         self.marked.clear();
@@ -388,6 +420,9 @@ impl Dataplane {
     fn ensure_mesh(&mut self, desired: &DesiredState, report: &mut Report) {
         let mesh = desired.mesh.as_ref();
         let mesh = mesh.and_then(|mesh| Some((mesh, desired.networks.get(&mesh.network)?)));
+        if mesh.is_none() {
+            report.warnings.extend(self.ports.clear().err());
+        }
         let Some((mesh, ingress)) = mesh.filter(|_| !self.uplinks.is_empty()) else {
             if !self.mesh_is_clear {
                 report.errors.extend(self.remove_mesh());
@@ -421,10 +456,10 @@ impl Dataplane {
     fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPortsByFamily {
         let mut open = OpenPortsByFamily::new();
         for family in [Family::V4, Family::V6] {
-            let (name, uplink, ports) = (self.prefix.to_string(), self.prefix.uplink_addresses(family).0, &mut self.ports);
+            let (name, ports) = (self.prefix.to_string(), &mut self.ports);
             let done = self.host.enter(|| {
                 if self.uplinks.contains(&family) {
-                    open.insert(family, ports.ensure(family, uplink, mesh, report));
+                    open.insert(family, ports.ensure(self.prefix, family, mesh, report));
                     return Ok(());
                 }
                 ports.close(family);

@@ -70,11 +70,15 @@ impl Kernel {
         Ok(links)
     }
 
+    /// The index of the device that has an address.
+    pub(crate) async fn device_with(&self, address: IpAddr) -> Result<Option<u32>, Error> {
+        let mut found = self.handle.address().get().set_address_filter(address).execute();
+        Ok(found.try_next().await.map_err(Error::netlink("list addresses"))?.map(|message| message.header.index))
+    }
+
     /// The MTU of the device that has an address.
     pub(crate) async fn mtu_of(&self, address: IpAddr) -> Result<Option<u32>, Error> {
-        let mut found = self.handle.address().get().set_address_filter(address).execute();
-        let Some(message) = found.try_next().await.map_err(Error::netlink("list addresses"))? else { return Ok(None) };
-        let index = message.header.index;
+        let Some(index) = self.device_with(address).await? else { return Ok(None) };
         Ok(self.links().await?.values().find(|link| link.index == index).map(|link| link.mtu))
     }
 

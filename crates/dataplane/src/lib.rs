@@ -2,9 +2,10 @@
 //!
 //! [`Dataplane`] turns a [`DesiredState`] into namespaces, VXLAN devices, routes and nftables rules. The caller chooses all addresses,
 //! nodes and backends. Each network has one namespace per node, which routes between the tasks' veth links and a VXLAN device and
-//! load-balances the VIPs. Nothing is configured inside the containers. IPv6 is disabled in the namespace of an IPv4-only network.
+//! load-balances the VIPs. IPv6 is disabled in the namespace of an IPv4-only network.
 //!
-//! `mesh` describes the routing mesh, `tunnel` the encrypted networks and [`dns`] the service discovery.
+//! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the encrypted networks and [`dns`] the
+//! service discovery.
 //!
 //! Invariants:
 //! - Applying the same state twice changes nothing. External changes are repaired and reported.
@@ -22,6 +23,7 @@ mod error;
 mod features;
 mod firewall;
 mod fwmark_rules;
+mod isolation;
 mod kernel;
 mod links;
 mod mesh;

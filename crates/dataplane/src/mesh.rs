@@ -55,7 +55,14 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
     })?;
     // Lets DNATed connections to 127.0.0.1 leave through the uplink.
     ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
-    ensure_setting("ipv4/ip_forward", "1", report)
+    ensure_forwarding(Family::V4, report)
+}
+
+pub(crate) fn ensure_forwarding(family: Family, report: &mut Report) -> Result<(), Error> {
+    match family {
+        Family::V4 => ensure_setting("ipv4/ip_forward", "1", report),
+        Family::V6 => ensure_ipv6_forwarding(report),
+    }
 }
 
 /// Adds IPv6 to the existing uplink.

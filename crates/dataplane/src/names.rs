@@ -50,6 +50,11 @@ impl Prefix {
         format!("{self}in")
     }
 
+    /// The name of the host's nftables table that confines containers. The table of the routing mesh is named after the prefix alone.
+    pub(crate) fn isolation_table(self) -> String {
+        format!("{self}-isolation")
+    }
+
     /// The name of the agent's chain in iptables.
     pub(crate) fn forward_chain(self) -> String {
         format!("{self}-forward")

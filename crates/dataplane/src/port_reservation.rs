@@ -1,23 +1,52 @@
 //! Reserves the published ports on the host, and decides what happens when a port is already in use.
 //!
-//! If another process listens on the port, this node does not publish it, reports a warning and retries in later passes. A listener on
-//! loopback blocks only the loopback addresses, and an outgoing connection blocks nothing.
+//! The first holder of a port keeps it. If another process listens there, this node reports a warning and publishes the port when it is
+//! free. A listener on loopback blocks only the loopback addresses, and an outgoing connection blocks nothing.
+//!
+//! The reservations end with the agent's process, so a file records the ports that this node has. A process that binds one of them in the
+//! meantime receives no traffic.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::PathBuf;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt};
+use serde::{Deserialize, Serialize};
 
 use crate::desired::{Family, Mesh, Protocol};
+use crate::names::Prefix;
 use crate::report::Report;
 use crate::routes::unspecified;
 
-/// One bound socket per published port keeps other processes from taking it. SCTP ports are not reserved, because SCTP is rare.
+type PortKey = (Family, Protocol, u16);
+
 #[derive(Debug, Default)]
-pub(crate) struct PortReservations(BTreeMap<(Family, Protocol, u16), Option<OwnedFd>>);
+pub(crate) struct PortReservations {
+    reservations: BTreeMap<PortKey, Reservation>,
+    /// The ports that this node has.
+    owned: BTreeMap<PortKey, PortScope>,
+    /// The file, and the value of `owned` that it contains.
+    record: Option<(PathBuf, BTreeMap<PortKey, PortScope>)>,
+}
+
+#[derive(Debug)]
+enum Reservation {
+    /// A bound socket keeps other processes from taking the port. An SCTP port has none, because SCTP is rare.
+    Held {
+        _socket: Option<OwnedFd>,
+    },
+    Blocked(PortOwner, io::Error),
+}
+
+/// The addresses on which this node publishes a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum PortScope {
+    ExceptLoopback,
+    AllAddresses,
+}
 
 /// The ports that can be published in one address family.
 #[derive(Debug, Default)]
@@ -28,46 +57,115 @@ pub(crate) struct OpenPorts {
 }
 
 impl PortReservations {
-    /// Reserves exactly the published ports and returns the usable ones. Runs in the host namespace, which has the address `uplink`.
-    pub(crate) fn ensure(&mut self, family: Family, uplink: IpAddr, mesh: &Mesh, report: &mut Report) -> OpenPorts {
-        let mut opened = OpenPorts::default();
-        self.0.retain(|(of, protocol, port), _| *of != family || mesh.ports.contains_key(&(*protocol, *port)));
-        for &(protocol, port) in mesh.ports.keys() {
-            let other = match self.0.entry((family, protocol, port)) {
-                Entry::Occupied(_) => None,
-                Entry::Vacant(free) => match reserve(protocol, unspecified(family), port) {
-                    Ok(reserved) => {
-                        free.insert(reserved);
-                        None
-                    }
-                    Err(error) => Some((find_owner(protocol, uplink, port), error)),
-                },
-            };
-            let how = if family == Family::V6 { " over IPv6" } else { "" };
-            match other {
-                // A later pass reserves the port after the connections have closed.
-                None | Some((PortOwner::Connections, _)) => {}
-                Some((PortOwner::Loopback, error)) => {
-                    report.warnings.push(format!("published port {port}/{protocol} is not open on loopback addresses{how}: {error}"));
-                    opened.not_on_loopback.insert((protocol, port));
-                }
-                // The port gets no rules, so its traffic is not forwarded to tasks.
-                Some((PortOwner::Listener, error)) => {
-                    report.warnings.push(format!("published port {port}/{protocol} cannot be opened{how}: {error}"));
-                    continue;
-                }
+    /// Adopts the ports of the previous agent. An unreadable file counts as empty.
+    pub(crate) fn with_record(path: PathBuf) -> Self {
+        let read = || -> io::Result<Vec<(PortKey, PortScope)>> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
+        let owned = BTreeMap::from_iter(read().unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, path = %path.display(), "could not read the list of this node's published ports");
             }
-            opened.ports.insert((protocol, port));
+            Vec::new()
+        }));
+        Self { reservations: BTreeMap::new(), record: Some((path, owned.clone())), owned }
+    }
+
+    /// Reserves exactly the published ports and returns the usable ones. Runs in the host namespace.
+    pub(crate) fn ensure(&mut self, prefix: Prefix, family: Family, mesh: &Mesh, report: &mut Report) -> OpenPorts {
+        let mut opened = OpenPorts::default();
+        self.reservations.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
+        self.owned.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
+        for &(protocol, port) in mesh.ports.keys() {
+            let key = (family, protocol, port);
+            let held = self.reservations.remove(&key).filter(|reservation| reservation.other_owner().is_none());
+            let reservation = held.unwrap_or_else(|| Reservation::attempt(prefix, key));
+            let scope = decide_scope(self.owned.get(&key).copied(), reservation.other_owner());
+            report.warnings.extend(reservation.warning(key, scope));
+            self.reservations.insert(key, reservation);
+            // A port without a scope gets no rules, so its traffic reaches the other process.
+            if let Some(scope) = scope {
+                self.owned.insert(key, scope);
+                opened.ports.insert((protocol, port));
+                opened.not_on_loopback.extend((scope == PortScope::ExceptLoopback).then_some((protocol, port)));
+            }
         }
+        report.warnings.extend(self.save().err());
         opened
     }
 
-    pub(crate) fn close(&mut self, family: Family) {
-        self.0.retain(|(of, ..), _| *of != family);
+    /// Tries to reserve the blocked ports, and returns whether any has another owner now. Runs in the host namespace.
+    pub(crate) fn retry_blocked(&mut self, prefix: Prefix) -> bool {
+        let mut has_changed = false;
+        for (key, reservation) in &mut self.reservations {
+            if let Some(before) = reservation.other_owner() {
+                *reservation = Reservation::attempt(prefix, *key);
+                has_changed |= reservation.other_owner() != Some(before);
+            }
+        }
+        has_changed
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.0.clear();
+    /// Closes the sockets of a family whose uplink is unavailable. The ports still belong to this node.
+    pub(crate) fn close(&mut self, family: Family) {
+        self.reservations.retain(|(of, ..), _| *of != family);
+    }
+
+    /// Gives up all ports.
+    pub(crate) fn clear(&mut self) -> Result<(), String> {
+        self.reservations.clear();
+        self.owned.clear();
+        self.save()
+    }
+
+    /// Omits fsync. A lost update matters only if another process binds that port at the next boot before the agent does.
+    fn save(&mut self) -> Result<(), String> {
+        let Some((path, saved)) = self.record.as_mut().filter(|(_, saved)| *saved != self.owned) else { return Ok(()) };
+        let write = || {
+            let temp_path = path.with_extension("new");
+            fs::write(&temp_path, serde_json::to_vec(&Vec::from_iter(&self.owned))?)?;
+            fs::rename(&temp_path, &*path)?;
+            if self.owned.is_empty() { fs::remove_file(&*path) } else { Ok(()) }
+        };
+        write().map_err(|error: io::Error| format!("could not record the published ports in {}: {error}", path.display()))?;
+        saved.clone_from(&self.owned);
+        Ok(())
+    }
+}
+
+/// Returns where this node publishes a port. It never gives up what it had `before`.
+fn decide_scope(before: Option<PortScope>, other_owner: Option<PortOwner>) -> Option<PortScope> {
+    let free = match other_owner {
+        None | Some(PortOwner::Connections) => Some(PortScope::AllAddresses),
+        Some(PortOwner::Loopback) => Some(PortScope::ExceptLoopback),
+        Some(PortOwner::Listener) => None,
+    };
+    before.max(free)
+}
+
+impl Reservation {
+    fn attempt(prefix: Prefix, (family, protocol, port): PortKey) -> Self {
+        match reserve(protocol, unspecified(family), port) {
+            Ok(socket) => Self::Held { _socket: socket },
+            Err(error) => Self::Blocked(find_owner(protocol, prefix.uplink_addresses(family).0, port), error),
+        }
+    }
+
+    fn other_owner(&self) -> Option<PortOwner> {
+        match self {
+            Self::Held { .. } => None,
+            Self::Blocked(owner, _) => Some(*owner),
+        }
+    }
+
+    fn warning(&self, (family, protocol, port): PortKey, scope: Option<PortScope>) -> Option<String> {
+        let Self::Blocked(owner, error) = self else { return None };
+        let problem = match (owner, scope) {
+            (PortOwner::Connections, _) => return None,
+            (_, None) => "cannot be opened",
+            (PortOwner::Loopback, Some(PortScope::ExceptLoopback)) => "is not open on loopback addresses",
+            (_, Some(_)) => "is open, but another program has bound it too and receives no traffic",
+        };
+        let how = if family == Family::V6 { " over IPv6" } else { "" };
+        Some(format!("published port {port}/{protocol} {problem}{how}: {error}"))
     }
 }
 
@@ -159,4 +257,25 @@ fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
     };
     Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PortOwner::*, PortScope::*, *};
+
+    #[test]
+    fn the_scope_of_a_port_never_shrinks() {
+        for (before, other_owner, scope) in [
+            (None, None, Some(AllAddresses)),
+            (None, Some(Connections), Some(AllAddresses)),
+            (None, Some(Loopback), Some(ExceptLoopback)),
+            (None, Some(Listener), None),
+            (Some(ExceptLoopback), None, Some(AllAddresses)),
+            (Some(ExceptLoopback), Some(Listener), Some(ExceptLoopback)),
+            (Some(AllAddresses), Some(Loopback), Some(AllAddresses)),
+            (Some(AllAddresses), Some(Listener), Some(AllAddresses)),
+        ] {
+            assert_eq!(decide_scope(before, other_owner), scope, "{before:?} {other_owner:?}");
+        }
+    }
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort};
 use crate::firewall::FILTERED_MARK;
 use crate::fwmark_rules::NODE_MARKS;
-use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, VXLAN_GROUP, mesh_mac, node_address, uplinks};
+use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks};
 use crate::netlink::octets;
 use crate::nf_tables::{LoadBalancer, Transaction};
 use crate::port_reservation::OpenPorts;
@@ -71,16 +71,32 @@ impl fmt::Display for LoadBalancer {
 pub(crate) struct Table {
     pub(crate) family: Family,
     pub(crate) name: String,
-    /// Name and type of the map, such as `vips` and `ipv4_addr`.
-    map: (&'static str, &'static str),
+    kind: TableKind,
     entries: BTreeMap<Frontend, LoadBalancer>,
     /// The local tasks. They need SNAT when the load balancer sends them to themselves.
     hairpin: BTreeSet<IpAddr>,
+    /// The ports that the host publishes, with or without a backend.
+    published: BTreeSet<Frontend>,
     /// The base chains, which only a full load changes.
     base: String,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TableKind {
+    /// Has the map `vips` and the set `hair`.
+    Network,
+    /// Has the map `ports` and the set `owned`.
+    Mesh,
+    ChainsOnly,
+}
+
 impl Table {
+    /// Creates a table without load balancers.
+    pub(crate) fn of_chains(family: Family, name: String, base: String) -> Self {
+        let kind = TableKind::ChainsOnly;
+        Self { family, name, kind, entries: BTreeMap::new(), hairpin: BTreeSet::new(), published: BTreeSet::new(), base }
+    }
+
     /// Counts the load balancer chains and the base chains.
     pub(crate) fn chains(&self) -> usize {
         self.entries.len() + self.base.matches("chain ").count()
@@ -88,7 +104,7 @@ impl Table {
 
     /// Returns the `nft` script that replaces the whole table.
     pub(crate) fn script(&self) -> String {
-        let Self { family, name, map: (map, kind), .. } = self;
+        let Self { family, name, .. } = self;
         let mut text = format!("table {family} {name}\ndelete table {family} {name}\ntable {family} {name} {{\n");
         for (frontend, balancer) in &self.entries {
             let mut rules = Vec::new();
@@ -99,11 +115,21 @@ impl Table {
             rules.push(balancer.to_string());
             block(&mut text, &format!("chain {}", frontend.chain()), &rules);
         }
-        let hairpin: Vec<_> = self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
-        let address = type_of(*family);
-        block(&mut text, "set hair", &with_elements(&format!("type {address} . {address}"), &hairpin));
         let jumps: Vec<_> = self.entries.keys().map(|frontend| format!("{frontend} : jump {}", frontend.chain())).collect();
-        block(&mut text, &format!("map {map}"), &with_elements(&format!("type {kind} : verdict"), &jumps));
+        match self.kind {
+            TableKind::Network => {
+                let address = type_of(*family);
+                let hairpin: Vec<_> = self.hairpin.iter().map(|task| format!("{task} . {task}")).collect();
+                block(&mut text, "set hair", &with_elements(&format!("type {address} . {address}"), &hairpin));
+                block(&mut text, "map vips", &with_elements(&format!("type {address} : verdict"), &jumps));
+            }
+            TableKind::Mesh => {
+                let published: Vec<_> = self.published.iter().map(Frontend::to_string).collect();
+                block(&mut text, "set owned", &with_elements("type inet_proto . inet_service", &published));
+                block(&mut text, "map ports", &with_elements("type inet_proto . inet_service : verdict", &jumps));
+            }
+            TableKind::ChainsOnly => {}
+        }
         text + &self.base + "}\n"
     }
 
@@ -116,14 +142,16 @@ impl Table {
 
     /// Returns the transaction that turns `old` into `self`, or `None` if a full load is needed.
     pub(crate) fn changes_since(&self, old: &Self) -> Option<Transaction> {
-        if (self.family, &self.name, self.map, &self.base) != (old.family, &old.name, old.map, &old.base) {
+        if (self.family, &self.name, self.kind, &self.base) != (old.family, &old.name, old.kind, &old.base) {
             return None;
         }
-        let map = self.map.0;
+        let map = if self.kind == TableKind::Mesh { "ports" } else { "vips" };
         let mut transaction = Transaction::new(self.family, &self.name);
         let hairpin = |task: &IpAddr| [octets(*task), octets(*task)].concat();
         old.hairpin.difference(&self.hairpin).for_each(|task| transaction.remove_element("hair", &hairpin(task)));
         self.hairpin.difference(&old.hairpin).for_each(|task| transaction.add_element("hair", &hairpin(task), None));
+        old.published.difference(&self.published).for_each(|port| transaction.remove_element("owned", &port.key()));
+        self.published.difference(&old.published).for_each(|port| transaction.add_element("owned", &port.key(), None));
         for frontend in old.entries.keys().filter(|frontend| !self.entries.contains_key(frontend)) {
             transaction.remove_element(map, &frontend.key());
             transaction.remove_chain(&frontend.chain());
@@ -171,9 +199,12 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     block(&mut base, "chain post", &std::iter::once(post).chain(hairpin).chain(own).collect::<Vec<_>>());
     if is_ingress {
         reply_steering(&mut base, desired, network, family);
+        // Unrelated services share this network, so a task opens connections only through the host. Its link has the group 0.
+        let replies_only = format!("iifgroup 0 oifgroup != {UPLINK_GROUP} ct state != {{ established, related }} drop");
+        block(&mut base, "chain isolated", &["type filter hook forward priority filter; policy accept;".into(), replies_only]);
     }
     let hairpin = network.local.iter().filter(of_family).copied().collect();
-    Table { family, name: TABLE.into(), map: ("vips", type_of(family)), entries: entries.collect(), hairpin, base }
+    Table { kind: TableKind::Network, entries: entries.collect(), hairpin, ..Table::of_chains(family, TABLE.into(), base) }
 }
 
 /// Sends replies back to the node that received the connection, because only that node can reverse the DNAT. The source MAC of the first
@@ -237,17 +268,19 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     // Before Docker's own rules at -100.
     let mut out = vec!["type nat hook output priority -105; policy accept;".to_owned()];
     // Only the host sends to loopback addresses. Such ports are rare, so they get single rules instead of a set lookup.
-    out.extend(open.not_on_loopback.iter().map(|(protocol, port)| format!("{family} daddr {loopback} {protocol} dport {port} return")));
+    let exempt = |(protocol, port): &(Protocol, u16)| format!("{family} daddr {loopback} {protocol} dport {port} return");
+    out.extend(open.not_on_loopback.iter().map(exempt));
     out.push(lookup.into());
     // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see findings/nft-chain-named-out.sh.
     block(&mut base, "chain output", &out);
+    refuse_untranslated(&mut base, open.not_on_loopback.iter().map(exempt));
     let mut post = vec![
         "type nat hook postrouting priority srcnat - 5; policy accept;".into(),
         format!("oifgroup {to_tasks} {family} saddr {loopback} masquerade"),
         format!("oifgroup {to_tasks} {family} saddr {subnet} ct status dnat masquerade"),
     ];
     post.extend(snat_address.map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")));
-    // Masquerade connections through this host to a VIP, so that the replies return to the namespace that translated them.
+    // Masquerade the host's connections to a VIP, so that the replies return to the namespace that translated them.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
     post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} masquerade"));
     block(&mut base, "chain post", &post);
@@ -261,12 +294,20 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");
     block(&mut base, "chain answers", &["type filter hook prerouting priority mangle; policy accept;".into(), replies_only]);
-    // A neighbour could route to a task directly, and so reach its unpublished and its closed ports. The engine's bridges may do that.
-    let from_outside = format!("iifgroup != {to_tasks} iifname != \"docker*\" iifname != \"br-*\"");
-    let published_only = format!("oifgroup {to_tasks} ct state new ct status & dnat == 0 {from_outside} drop");
+    // A neighbour or a container could route to a task directly, and so reach its unpublished and its closed ports.
+    let published_only = format!("oifgroup {to_tasks} ct state new ct status & dnat == 0 drop");
     block(&mut base, "chain published", &["type filter hook forward priority -1; policy accept;".into(), published_only]);
-    let map = ("ports", "inet_proto . inet_service");
-    Table { family, name: prefix.to_string(), map, entries: entries.collect(), hairpin: BTreeSet::new(), base }
+    let published = open.ports.iter().map(|(protocol, port)| Frontend::Port(*protocol, *port)).collect();
+    Table { kind: TableKind::Mesh, entries: entries.collect(), published, ..Table::of_chains(family, prefix.to_string(), base) }
+}
+
+/// Refuses the connections to a published port that has no backend. Another process may have bound the port while the agent was stopped.
+fn refuse_untranslated(base: &mut String, exemptions: impl Iterator<Item = String>) {
+    let mut refusal: Vec<_> = exemptions.collect();
+    refusal.extend(["meta l4proto tcp reject with tcp reset".into(), "reject".into()]);
+    block(base, "chain refusal", &refusal);
+    let untranslated = "ct state new meta l4proto . th dport @owned fib daddr type local jump refusal".into();
+    block(base, "chain untranslated", &["type filter hook input priority -1; policy accept;".into(), untranslated]);
 }
 
 impl Table {
@@ -304,7 +345,7 @@ fn with_elements(kind: &str, elements: &[String]) -> Vec<String> {
 }
 
 /// Older versions of nft need each statement and each closing brace on a separate line.
-fn block(text: &mut String, head: &str, lines: &[String]) {
+pub(crate) fn block(text: &mut String, head: &str, lines: &[String]) {
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\t{head} {{\n\t\t{}\n\t}}", lines.join("\n\t\t"));
 }

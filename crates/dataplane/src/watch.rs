@@ -145,6 +145,7 @@ impl KernelWatch {
             self.prefix.uplink().into_bytes(),
             self.prefix.mesh_device().into_bytes(),
             terminated(&self.prefix.to_string()),
+            self.prefix.isolation_table().into_bytes(),
             self.prefix.forward_chain().into_bytes(),
             DOCKER_USER.into(),
             terminated(FIREWALLD_TABLE),

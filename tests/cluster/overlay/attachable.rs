@@ -23,14 +23,14 @@ pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
     }
     swarm_tests::create_service(cluster, 1, &spec("served", 1, &["open"], &[]))?;
     run(cluster, 2, "on-worker", &["--restart", "always", "--network", "open"])?;
-    run(cluster, 1, "on-manager", &["--network", "open", "--ip", "10.98.0.77", "--network-alias", "uno"])?;
+    run(cluster, 1, "on-manager", &["--network", "open", "--ip", "10.98.0.77", "--network-alias", "uno", "--hostname", "eins"])?;
     cluster.wait_running("served", 1, TIMEOUT)?;
 
     let (worker, manager) = (container_endpoint(cluster, 2, "on-worker")?, container_endpoint(cluster, 1, "on-manager")?);
     ensure!(manager.addresses == [Ipv4Addr::new(10, 98, 0, 77)], "{manager:?}");
     let task = one_endpoint(cluster, "served")?;
     for from in [&worker, &task] {
-        for name in ["on-manager", "uno"] {
+        for name in ["on-manager", "uno", "eins"] {
             ensure!(look_up(cluster, from, name)?.contains("10.98.0.77"), "{name} from {from:?}");
         }
         let observed = http_get(cluster, from, manager.addresses[0], "/cgi-bin/client")?;
@@ -53,6 +53,38 @@ fn on_two_networks(cluster: &Cluster, other: &Endpoint) -> Result<()> {
     }
     http_get(cluster, other, look_up_address(cluster, other, "two")?, "/")?;
     cluster.docker(3, &["rm", "--force", "two"])?.ok().map(drop)
+}
+
+/// The engine fixes the DNS servers of a container at its creation.
+pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
+    let docker = |line: &str| cluster.docker(3, &line.split(' ').collect::<Vec<_>>())?.ok();
+    let manager = container_endpoint(cluster, 1, "on-manager")?;
+    let expect_names = |container: &str, names: &[&str]| {
+        let from = container_endpoint(cluster, 3, container)?;
+        names
+            .iter()
+            .try_for_each(|name| look_up_address(cluster, &from, name).map(drop).with_context(|| format!("{name} from {container}")))
+    };
+    docker("network create side")?;
+    run(cluster, 3, "local", &["--network", "side", "--network-alias", "beside"])?;
+    run(cluster, 3, "default", &["--hostname", "drei"])?;
+    run(cluster, 3, "moved", &["--network", "tiny", "--hostname", "vier"])?;
+    docker("network disconnect tiny moved")?;
+    for container in ["local", "default", "moved"] {
+        docker(&format!("network connect open {container}"))?;
+        expect_names(container, &["on-manager", "served"])?;
+    }
+    expect_names("local", &["beside"])?;
+    cluster.until("the host name resolves on another node", TIMEOUT, || look_up_address(cluster, &manager, "drei"))?;
+    docker("restart --time 0 default")?;
+    cluster.until("names resolve after a restart of the container", TIMEOUT, || expect_names("default", &["on-manager"]))?;
+    cluster.agent(3).kill()?;
+    cluster.agent(3).start_again()?;
+    cluster.until("names resolve after a restart of the agent", TIMEOUT, || expect_names("local", &["on-manager", "beside"]))?;
+    docker("network disconnect open local")?;
+    expect_names("local", &["beside"])?;
+    docker("rm --force local default moved")?;
+    docker("network rm side").map(drop)
 }
 
 pub(super) fn invalid_attachments_are_rejected(cluster: &Cluster) -> Result<()> {

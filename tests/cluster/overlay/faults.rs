@@ -1,12 +1,13 @@
 //! Tests that the agent repairs or reports interference by other processes on its host.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::diagnose_network, remove_service, task_containers_on, text_at};
 
-use super::{PUBLISHED_PORT, expect_reachable, spec, task_endpoints};
+use super::{PUBLISHED_PORT, expect_reachable, get_from_outside, spec, task_endpoints};
 
 /// A service publishes this port, and an unrelated container holds it on one host.
 const OCCUPIED_PORT: u16 = 18_081;
@@ -73,10 +74,39 @@ pub(super) fn a_port_conflict_shows_in_the_node_status(cluster: &Cluster) -> Res
         Ok(())
     })?;
     cluster.host(3).docker(&["rm", "--force", "holder"])?.ok()?;
-    // The agent retries an occupied port with back-off.
-    cluster.until("the port is the mesh's when it is free", LONG_TIMEOUT, || {
+    cluster.until("the port is the mesh's when it is free", TIMEOUT, || {
         ensure!(message()?.is_empty() && http_get(3)?.status == 200, "not yet");
         Ok(())
     })?;
     remove_service(cluster, 1, "late")
+}
+
+pub(super) fn a_published_port_stays_ours(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(2);
+    cluster.agent(2).kill()?;
+    let port = format!("PORT={PUBLISHED_PORT}");
+    host.docker(&["run", "--detach", "--name", "intruder", "--network", "host", "--user", "65534", "--env", &port, WEB_1])?.ok()?;
+    cluster.until("the other program listens", TIMEOUT, || host.sh(&format!("ss -Hltn sport = {PUBLISHED_PORT} | grep ."))?.ok())?;
+    cluster.agent(2).start_again()?;
+    let message = || Ok::<_, anyhow::Error>(text_at(&cluster.node(2)?, "/Status/Message").unwrap_or_default());
+    cluster.until("the node reports the other program", TIMEOUT, || {
+        ensure!(message()?.contains(&format!("published port {PUBLISHED_PORT}/tcp")), "no report");
+        Ok(())
+    })?;
+    let page = cluster.testbed().http_get_from_outside((host.ip(), PUBLISHED_PORT), "/cgi-bin/env")?.ok()?;
+    host.docker(&["rm", "--force", "intruder"])?.ok()?;
+    ensure!(!page.contains(&format!("\n{port}")), "the other program responded: {page}");
+    cluster.until("the report ends", TIMEOUT, || {
+        ensure!(message()?.is_empty(), "still reported");
+        Ok(())
+    })
+}
+
+pub(super) fn forwarding_is_restored(cluster: &Cluster) -> Result<()> {
+    /// A periodic pass comes every 15 s, so it cannot make all repairs in this time.
+    const REPAIRS_TIMEOUT: Duration = Duration::from_secs(14);
+    let repair = "echo 0 >$setting; until grep -q 1 $setting; do sleep 0.05; done";
+    let script = format!("setting=/proc/sys/net/ipv4/ip_forward; for round in 1 2 3; do {repair}; done");
+    cluster.host(2).exec("timeout", &[&REPAIRS_TIMEOUT.as_secs().to_string(), "sh", "-c", &script])?.ok()?;
+    get_from_outside(cluster, 2).map(drop)
 }

@@ -159,7 +159,8 @@ impl Fixture {
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
         let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), managers.config.subscribe(), NameServers::default());
         let (requests, requests_rx) = mpsc::channel(1);
-        let driver = Driver::new(state, requests, Arc::clone(&attachments));
+        let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
+        let driver = Driver::new(state, requests, Arc::clone(&attachments), redirects);
         let (released, dockerd) = (attachments.released_endpoints(), Arc::clone(&engine));
         let running = tokio::spawn(async move {
             let _open = requests_rx;

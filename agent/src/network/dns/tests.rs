@@ -138,10 +138,10 @@ fn a_service_name_resolves_to_its_vip() {
 }
 
 #[test]
-fn the_ingress_network_is_searched_last() {
+fn networks_are_searched_by_name_and_the_ingress_network_is_not() {
     let ingress = table(1, "a", 2, |table| table.network.ingress = true);
     let (second, third) = (table(2, "c", 2, |_| ()), table(3, "b", 2, |_| ()));
-    let order = [&third, &second, &ingress].map(|table| table.network.id.to_string());
+    let order = [&third, &second].map(|table| table.network.id.to_string());
     let tables = tables_of(&member(vec![ingress, second, third], &[]));
     assert_eq!(client(&tables, 2).networks, order);
     assert_eq!(client(&tables, 1), client(&tables, 3));

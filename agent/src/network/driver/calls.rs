@@ -130,6 +130,7 @@ impl Driver {
                 return Err(DriverError::Link(reason));
             }
         };
+        self.redirects.on_endpoint_changed(id).await;
         let routes = link.routes;
         let dst_name = self.state().endpoints().get(id).and_then(|endpoint| endpoint.interface.clone());
         Ok(JoinResponse {
@@ -157,6 +158,7 @@ impl Driver {
 
     pub(in crate::network) async fn delete_endpoint(&self, id: &str) -> Result<(), DriverError> {
         self.leave(id).await?;
+        self.redirects.on_endpoint_changed(id).await;
         if self.state().remove_endpoint(id)? {
             self.attachments.request_report();
         }

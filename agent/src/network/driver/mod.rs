@@ -15,6 +15,7 @@ pub(in crate::network) mod state;
 use super::{
     attachments::{AttachError, Attachments},
     dataplane_loop::Request,
+    dns::redirects::DnsRedirects,
 };
 use crate::error_chain::chain;
 use protocol::{ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response};
@@ -78,6 +79,7 @@ pub(in crate::network) struct Driver {
     state: Arc<Mutex<DriverState>>,
     requests: mpsc::Sender<Request>,
     attachments: Arc<Attachments>,
+    redirects: Arc<DnsRedirects>,
     /// The endpoints that existed at `Plugin.Activate`, which dockerd calls once per process.
     endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,
 }
@@ -87,8 +89,13 @@ fn lock_state(state: &Mutex<DriverState>) -> MutexGuard<'_, DriverState> {
 }
 
 impl Driver {
-    pub(in crate::network) fn new(state: Arc<Mutex<DriverState>>, requests: mpsc::Sender<Request>, attachments: Arc<Attachments>) -> Self {
-        Self { state, requests, attachments, endpoints_at_activation: Arc::default() }
+    pub(in crate::network) fn new(
+        state: Arc<Mutex<DriverState>>,
+        requests: mpsc::Sender<Request>,
+        attachments: Arc<Attachments>,
+        redirects: Arc<DnsRedirects>,
+    ) -> Self {
+        Self { state, requests, attachments, redirects, endpoints_at_activation: Arc::default() }
     }
 
     /// Locks the state. The guard must not be held across an await.

@@ -39,11 +39,16 @@ pub(crate) enum Decision {
 
 /// Decides on a message that arrived at the gateway of `network`. `seed` shuffles the addresses.
 pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
+    decide_for(tables, tables.client(network, source), bytes, transport, seed)
+}
+
+/// Like [`decide`], for a known sender. `None` is a sender that is not a client.
+pub(crate) fn decide_for(tables: &Tables, client: Option<&Client>, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Decision::Ignore };
     if header[2] & 0x80 != 0 {
         return Decision::Ignore;
     }
-    let Some(client) = tables.client(network, source) else {
+    let Some(client) = client else {
         return Decision::Refuse(failure(bytes, ResponseCode::Refused));
     };
     if header[2] & 0x78 != 0 {

@@ -1,4 +1,5 @@
-//! The DNS server for cluster networks. It listens on every IPv4 gateway address of the node.
+//! The DNS server for cluster networks. It listens on every IPv4 gateway address of the node, and in the containers that need a
+//! [`Redirect`].
 //!
 //! The receiving network and the source address identify the task, and therefore all of the task's networks. The server answers names in
 //! those networks from [`Tables`] and forwards other queries to the task's or the host's servers. It caches nothing.
@@ -10,12 +11,14 @@
 
 mod answer;
 mod limits;
+mod redirect;
 mod resolv_conf;
 mod server;
 mod upstream;
 mod zone;
 
-pub use server::{Counters, Server};
+pub use redirect::{EMBEDDED_RESOLVER, Redirect, remove_redirect};
+pub use server::{Counters, RedirectListener, Server};
 pub use zone::{Client, Forward, Tables, Zone};
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Serves DNS over UDP and TCP on the gateway addresses.
+//! Serves DNS over UDP and TCP on the gateway addresses, and inside the containers that have a redirect.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
@@ -14,11 +14,12 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time;
 
-use super::answer::{Decision, Transport, decide, failure};
+use super::answer::{Decision, Transport, decide, decide_for, failure};
 use super::limits::{Limits, Permit};
+use super::redirect::{EMBEDDED_RESOLVER, LISTEN_ADDRESS, Redirect, load_rules, open_container, query_embedded};
 use super::resolv_conf::ResolvConf;
 use super::upstream::{Upstream, read_message, write_message};
-use super::zone::Tables;
+use super::zone::{Client, Forward, Tables};
 use crate::error::Error;
 use crate::netns::Netns;
 
@@ -79,6 +80,30 @@ struct Listener {
     addresses: HashMap<IpAddr, JoinSet<()>>,
 }
 
+/// The sockets in one container. Dropping it closes them, and leaves the rules in place.
+#[derive(Debug)]
+pub struct RedirectListener {
+    _loops: JoinSet<()>,
+}
+
+/// The place at which a socket listens.
+#[derive(Debug)]
+enum QueryOrigin {
+    /// The gateway of this network. The source address identifies the client.
+    Gateway(String),
+    Container(Redirect, Netns),
+}
+
+impl QueryOrigin {
+    /// Returns the network and the address that identify the client of a query from `source`.
+    fn client(&self, source: IpAddr) -> (&str, IpAddr) {
+        match self {
+            Self::Gateway(network) => (network, source),
+            Self::Container(Redirect { client: (network, address), .. }, _) => (network, *address),
+        }
+    }
+}
+
 impl Server {
     /// Creates a server without tables or sockets. `resolv_conf` is the path of the host's file.
     #[must_use]
@@ -128,22 +153,36 @@ impl Server {
         listener.addresses.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if !listener.addresses.contains_key(address) {
-                listener.addresses.insert(*address, self.open(network, namespace, *address)?);
+                listener.addresses.insert(*address, self.open(QueryOrigin::Gateway(network.into()), namespace, (*address, PORT).into())?.0);
             }
         }
         Ok(())
     }
 
-    fn open(&self, network: &str, namespace: &Netns, address: IpAddr) -> Result<JoinSet<()>, Error> {
-        let failed = |source| Error::Listen { address, source };
-        let open = || Ok((open(address, Type::DGRAM).map_err(failed)?, open(address, Type::STREAM).map_err(failed)?));
+    /// Serves the queries of the container whose namespace is at `container`, and replaces its previous redirect. Returns `None` if that
+    /// namespace does not exist. Needs a tokio runtime and blocks.
+    pub fn redirect(&self, container: &Path, redirect: Redirect) -> Result<Option<RedirectListener>, Error> {
+        let Some(namespace) = open_container(container)? else { return Ok(None) };
+        let resolver = redirect.resolver;
+        // The container may have its own server on port 53.
+        let origin = QueryOrigin::Container(redirect, namespace.clone());
+        let (loops, udp_port, tcp_port) = self.open(origin, &namespace, (LISTEN_ADDRESS, 0).into())?;
+        namespace.enter(|| load_rules(resolver, udp_port, tcp_port))?;
+        Ok(Some(RedirectListener { _loops: loops }))
+    }
+
+    /// Returns the loops, and the ports for UDP and for TCP.
+    fn open(&self, origin: QueryOrigin, namespace: &Netns, at: SocketAddr) -> Result<(JoinSet<()>, u16, u16), Error> {
+        let failed = |source| Error::Listen { address: at.ip(), source };
+        let open = || Ok((open(at, Type::DGRAM).map_err(failed)?, open(at, Type::STREAM).map_err(failed)?));
         let (datagrams, streams) = namespace.enter(open)?;
         let datagrams = UdpSocket::from_std(datagrams.into()).map_err(failed)?;
         let streams = TcpListener::from_std(streams.into()).map_err(failed)?;
-        let mut loops = JoinSet::new();
-        loops.spawn(serve_datagrams(self.shared.clone(), network.into(), datagrams));
-        loops.spawn(serve_streams(self.shared.clone(), network.into(), streams));
-        Ok(loops)
+        let (udp_port, tcp_port) = (datagrams.local_addr().map_err(failed)?.port(), streams.local_addr().map_err(failed)?.port());
+        let (mut loops, origin) = (JoinSet::new(), Arc::new(origin));
+        loops.spawn(serve_datagrams(self.shared.clone(), origin.clone(), datagrams));
+        loops.spawn(serve_streams(self.shared.clone(), origin, streams));
+        Ok((loops, udp_port, tcp_port))
     }
 
     pub fn close(&self, network: &str) {
@@ -157,13 +196,12 @@ impl Server {
     }
 }
 
-/// A socket bound to port 53 of an address, in the calling thread's namespace.
-fn open(address: IpAddr, kind: Type) -> io::Result<Socket> {
-    let to = SocketAddr::new(address, PORT);
+/// Binds a socket in the calling thread's namespace.
+fn open(to: SocketAddr, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), kind, None)?;
     socket.set_nonblocking(true)?;
     // The address may not be assigned yet.
-    match address {
+    match to.ip() {
         IpAddr::V4(_) => socket.set_freebind_v4(true)?,
         IpAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
@@ -182,9 +220,21 @@ impl ServerState {
         self.tables.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn decide(&self, network: &str, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
+    fn decide(&self, origin: &QueryOrigin, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
+        let (tables, (network, source)) = (self.tables(), origin.client(source));
+        let decision = match origin {
+            // The embedded resolver knows the container's other networks and its upstream servers.
+            QueryOrigin::Container(Redirect { resolver: EMBEDDED_RESOLVER, .. }, container) => {
+                let networks = tables.client(network, source).map(|client| client.networks.clone()).unwrap_or_default();
+                match decide_for(&tables, Some(&Client { networks, forward: Forward::Host }), bytes, transport, rand::random()) {
+                    Decision::ForwardToHost => return self.forward(source, bytes, ForwardTarget::Embedded(container.clone())),
+                    decision => decision,
+                }
+            }
+            _ => decide(&tables, network, source, bytes, transport, rand::random()),
+        };
         let count = |count: &AtomicU64| count.fetch_add(1, Ordering::Relaxed);
-        match decide(&self.tables(), network, source, bytes, transport, rand::random()) {
+        match decision {
             Decision::Ignore => Action::Ignore,
             Decision::Reply(reply) => {
                 count(&self.counts.answered);
@@ -194,9 +244,9 @@ impl ServerState {
                 count(&self.counts.refused);
                 Action::Reply(reply)
             }
-            Decision::ForwardTo(servers) => self.forward(source, bytes, servers.into()),
+            Decision::ForwardTo(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers.into())),
             Decision::ForwardToHost => match self.host.servers() {
-                Ok(servers) => self.forward(source, bytes, servers),
+                Ok(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the host's resolv.conf");
                     self.fail(bytes)
@@ -205,10 +255,10 @@ impl ServerState {
         }
     }
 
-    fn forward(&self, source: IpAddr, bytes: &[u8], servers: Arc<[SocketAddr]>) -> Action {
+    fn forward(&self, source: IpAddr, bytes: &[u8], target: ForwardTarget) -> Action {
         self.counts.forwarded.fetch_add(1, Ordering::Relaxed);
         match self.forwards.take(source) {
-            Some(permit) => Action::ForwardTo(servers, permit),
+            Some(permit) => Action::ForwardTo(target, permit),
             None => self.fail(bytes),
         }
     }
@@ -219,8 +269,15 @@ impl ServerState {
     }
 
     /// Returns the upstream response, or SERVFAIL if there is none.
-    async fn query_upstream(&self, servers: &[SocketAddr], query: &[u8], transport: Transport) -> Vec<u8> {
-        if let Some(answer) = self.upstream.query(servers, query, transport).await {
+    async fn query_upstream(&self, target: &ForwardTarget, query: &[u8], transport: Transport) -> Vec<u8> {
+        let answer = match target {
+            ForwardTarget::Servers(servers) => self.upstream.query(servers, query, transport).await,
+            ForwardTarget::Embedded(container) => {
+                let response = query_embedded(container, query, transport).await;
+                response.inspect_err(|error| tracing::debug!(%error, "the embedded resolver of a container did not respond")).ok()
+            }
+        };
+        if let Some(answer) = answer {
             return answer;
         }
         self.counts.failed.fetch_add(1, Ordering::Relaxed);
@@ -231,10 +288,16 @@ impl ServerState {
 enum Action {
     Ignore,
     Reply(Vec<u8>),
-    ForwardTo(Arc<[SocketAddr]>, Permit),
+    ForwardTo(ForwardTarget, Permit),
 }
 
-async fn serve_datagrams(shared: Arc<ServerState>, network: Arc<str>, socket: UdpSocket) {
+enum ForwardTarget {
+    Servers(Arc<[SocketAddr]>),
+    /// dockerd's resolver in this container.
+    Embedded(Netns),
+}
+
+async fn serve_datagrams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, socket: UdpSocket) {
     let socket = Arc::new(socket);
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut in_flight = JoinSet::new();
@@ -244,20 +307,20 @@ async fn serve_datagrams(shared: Arc<ServerState>, network: Arc<str>, socket: Ud
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::warn!(%network, %error, "cannot receive DNS queries");
+                tracing::warn!(?origin, %error, "cannot receive DNS queries");
                 time::sleep(PAUSE_AFTER_ERROR).await;
                 continue;
             }
         };
         let query = &buffer[..length];
-        match shared.decide(&network, from.ip(), query, Transport::Udp) {
+        match shared.decide(&origin, from.ip(), query, Transport::Udp) {
             Action::Ignore => {}
             // The client retries if the response is lost.
             Action::Reply(reply) => drop(socket.send_to(&reply, from).await),
-            Action::ForwardTo(servers, permit) => {
+            Action::ForwardTo(target, permit) => {
                 let (shared, socket, query) = (shared.clone(), socket.clone(), query.to_vec());
                 in_flight.spawn(async move {
-                    let answer = shared.query_upstream(&servers, &query, Transport::Udp).await;
+                    let answer = shared.query_upstream(&target, &query, Transport::Udp).await;
                     drop(socket.send_to(&answer, from).await);
                     drop(permit);
                 });
@@ -266,38 +329,38 @@ async fn serve_datagrams(shared: Arc<ServerState>, network: Arc<str>, socket: Ud
     }
 }
 
-async fn serve_streams(shared: Arc<ServerState>, network: Arc<str>, listener: TcpListener) {
+async fn serve_streams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, listener: TcpListener) {
     let mut streams = JoinSet::new();
     loop {
         while streams.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, from)) => {
-                if let Some(permit) = shared.streams.take(from.ip()) {
-                    let (shared, network) = (shared.clone(), network.clone());
+                if let Some(permit) = shared.streams.take(origin.client(from.ip()).1) {
+                    let (shared, origin) = (shared.clone(), origin.clone());
                     streams.spawn(async move {
                         // An error affects only this client's connection.
-                        let _ = serve_stream(&shared, &network, stream, from.ip()).await;
+                        let _ = serve_stream(&shared, &origin, stream, from.ip()).await;
                         drop(permit);
                     });
                 }
             }
             Err(error) => {
-                tracing::warn!(%network, %error, "cannot accept DNS queries");
+                tracing::warn!(?origin, %error, "cannot accept DNS queries");
                 time::sleep(PAUSE_AFTER_ERROR).await;
             }
         }
     }
 }
 
-async fn serve_stream(shared: &ServerState, network: &str, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+async fn serve_stream(shared: &ServerState, origin: &QueryOrigin, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut query = Vec::new();
     loop {
         time::timeout(IDLE_MAX, read_message(&mut stream, &mut query)).await??;
-        let reply = match shared.decide(network, client, &query, Transport::Tcp) {
+        let reply = match shared.decide(origin, client, &query, Transport::Tcp) {
             Action::Ignore => return Ok(()),
             Action::Reply(reply) => reply,
-            Action::ForwardTo(servers, _permit) => shared.query_upstream(&servers, &query, Transport::Tcp).await,
+            Action::ForwardTo(target, _permit) => shared.query_upstream(&target, &query, Transport::Tcp).await,
         };
         time::timeout(IDLE_MAX, write_message(&mut stream, &reply)).await??;
     }

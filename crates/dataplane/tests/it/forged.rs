@@ -25,7 +25,7 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
 }
 
 /// Returns whether a datagram arrives. The link is local, so a short timeout suffices.
-fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr)) -> bool {
+pub(crate) fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr)) -> bool {
     let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
     let (ours, theirs) = (open(sender, (from, 0).into()), open(receiver, to));
     theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
@@ -83,7 +83,7 @@ fn forged_packets_are_dropped() {
     assert!(is_off.expect("a namespace").is_ok_and(|is_off| is_off.trim() == "1"), "IPv6 is enabled on the mesh device");
     // Control: without the rules the packets arrive.
     let network = bed.planes[0].namespace(NET).expect("the network's namespace");
-    for (namespace, table) in [(&host, prefix.as_str()), (&network, "swarm")] {
+    for (namespace, table) in [(&host, prefix.as_str()), (&host, &format!("{prefix}-isolation")), (&network, "swarm")] {
         let removed = namespace.enter(|| Ok(std::process::Command::new("nft").args(["delete", "table", "ip", table]).status()));
         assert!(removed.expect("a namespace").expect("nft").success());
     }

@@ -73,6 +73,41 @@ fn a_connection_from_a_published_port_does_not_close_it() {
     drop((connection, listener));
 }
 
+#[test]
+fn a_published_port_stays_ours_while_the_agent_restarts() {
+    let mut bed = Testbed::new();
+    let (client, host) = (bed.external_client(), bed.pin("h1"));
+    assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
+    let mut state = published();
+    state.mesh.as_mut().expect("a mesh").ports.insert((Protocol::Tcp, 8081), PublishedPort { target: 80, backends: BTreeSet::new() });
+    assert_eq!(bed.planes[0].update(&state).errors, Vec::<String>::new());
+    let task = task(&mut bed);
+    let server = serve(&task, "one", 80, 4);
+    bed.planes[0] = bed.plane(1, host.clone());
+    // A process that another test starts holds a copy of the reservation for a moment.
+    let bind = |port| (0..10_000).find_map(|_| host.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))).ok()?.ok());
+    let _intruders = [8080, 8081].map(|port| bind(port).expect("a port without a reservation"));
+    let expect_no_intrusion = || {
+        for (from, to) in [(&client, ENTRY), (&host, Ipv4Addr::LOCALHOST)] {
+            assert!(query(from, (to, 8080)).starts_with("one "));
+            let refused = from.enter(|| Ok(TcpStream::connect_timeout(&(to, 8081).into(), Duration::from_secs(10))));
+            assert_eq!(refused.expect("a namespace").map_err(|error| error.kind()).err(), Some(ErrorKind::ConnectionRefused));
+        }
+    };
+    expect_no_intrusion();
+    // A reboot removes the rules.
+    sh(&host, "nft flush ruleset");
+    let report = bed.planes[0].ensure(&state);
+    assert!(report.warnings[0].starts_with("published port 8080/tcp is open, but another program"), "{report:?}");
+    expect_no_intrusion();
+    server.join().expect("a server that does not panic");
+    // A port that the node has given up belongs to the other program.
+    assert_eq!(bed.planes[0].update(&published()).errors, Vec::<String>::new());
+    let report = bed.planes[0].update(&state);
+    assert!(report.warnings[1].starts_with("published port 8081/tcp cannot be opened"), "{report:?}");
+    client.enter(|| Ok(TcpStream::connect((ENTRY, 8081)))).expect("a namespace").expect("a connection to the other program");
+}
+
 /// Runs a shell command in a namespace and returns its output.
 fn sh(namespace: &Netns, command: &str) -> String {
     let output = namespace.enter(|| Ok(Command::new("sh").args(["-ec", command]).output())).expect("a namespace").expect("a shell");
@@ -142,6 +177,7 @@ fn each_repair_of_the_host_is_described() {
         ("ip route del 10.0.1.0/24".to_owned(), "the route to 10.0.1.0/24 was missing".to_owned()),
         (format!("ip link set {uplink} down"), format!("the state of device {uplink} was changed")),
         (format!("ip address flush dev {uplink}"), "/30 was missing".to_owned()),
+        (format!("nft delete table ip {}-isolation", bed.prefix(1)), "-isolation was changed".to_owned()),
         (format!("nft delete table ip {}", bed.prefix(1)), format!("nftables table ip {} was changed", bed.prefix(1))),
     ] {
         sh(&host, &change);

@@ -60,6 +60,12 @@ fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
 #[test]
 fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     let (mut bed, one, two) = dual_stack_testbed();
+    let is_reached = || crate::forged::reaches((&one, v6(3).into()), (&two, (v6(4), 80).into()));
+    assert!(!is_reached(), "tasks reach each other on the ingress network");
+    let overlay = |node| DesiredState { mesh: None, ..dual(node) };
+    for (node, plane) in (1..).zip(&mut bed.planes) {
+        assert_eq!(plane.ensure(&overlay(node)).errors, Vec::<String>::new());
+    }
     let servers = [serve_at(&one, ANY, "one", 80, 4), serve_at(&two, ANY, "two", 80, 6)];
     assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
     assert_eq!(query(&two, (ONE, 80)), "one 10.0.9.4");
@@ -70,7 +76,7 @@ fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     // A hairpin connection has the router's source address.
     assert_eq!(answers, ["one fd00::1", "one fd00::1", "two fd00::3", "two fd00::3"]);
     // Remove one backend.
-    let mut fewer = dual(1);
+    let mut fewer = overlay(1);
     fewer.networks.get_mut(NET).expect("the network").services.insert(v6(2).into(), BTreeSet::from([v6(4).into()]));
     let report = bed.planes[0].ensure(&fewer);
     assert_eq!((report.added, report.errors), (1, vec![]));

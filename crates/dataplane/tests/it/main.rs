@@ -5,6 +5,7 @@ mod encrypted;
 mod forged;
 mod host;
 mod ipv6;
+mod isolation;
 mod overlay;
 mod protocols;
 mod testbed;

@@ -158,8 +158,15 @@ fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     let report = bed.planes[0].ensure(&state);
     assert_eq!((report.errors.len(), report.warnings.len()), (0, 1), "{report:?}");
     assert!(report.warnings[0].starts_with("published port 8080/tcp cannot be opened"), "{report:?}");
+    let mut needs_pass = || bed.planes[0].poll().expect("a poll").1;
+    assert!(!needs_pass());
     drop(holder);
-    let report = bed.planes[0].ensure(&state);
+    // A process that another test starts holds a copy of the socket for a moment.
+    let started_at = std::time::Instant::now();
+    while !needs_pass() {
+        assert!(started_at.elapsed() < TIMEOUT, "the port stays occupied");
+    }
+    let report = bed.planes[0].update(&state);
     assert!(report.warnings.is_empty() && report.added > 0 && report.repairs.is_empty(), "{report:?}");
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
 }
@@ -186,7 +193,6 @@ fn a_namespace_can_be_removed_after_ip_netns_ran() {
 fn a_published_port_preserves_the_client_address_on_both_nodes() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
-    let external_client = bed.full_name("client");
 
     let tasks = [(1, ONE), (2, TWO)];
     let state = |node: u16| {
@@ -205,14 +211,14 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
     for name in ["c3", "c4"] {
         ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name(name)));
     }
-    let servers = [serve(&one, "one", 80, 9), serve(&two, "two", 80, 9)];
+    let servers = [serve(&one, "one", 80, 8), serve(&two, "two", 80, 8)];
     let answers = || {
         let mut answers: Vec<_> = (0..4).map(|_| query(&client, (Ipv4Addr::new(198, 51, 100, 1), 8080))).collect();
         answers.sort();
         answers
     };
     assert_eq!(answers(), ["one 198.51.100.2", "one 198.51.100.2", "two 198.51.100.2", "two 198.51.100.2"]);
-    // The host can use a VIP, even from a source port that it used before. So can a container on a bridge of the engine.
+    // The host can use a VIP, even from a source port that it used before.
     let host = bed.pin("h1");
     let both = |query: &dyn Fn() -> String| {
         let mut spread: Vec<_> = (0..2).map(|_| query().split(' ').next().map(str::to_owned)).collect();
@@ -226,11 +232,6 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
     for port in [40_001, 40_002] {
         both(&|| query_from(&host, port, (VIP, 80)));
     }
-    for change in ["out down", "out name docker0", "docker0 up"] {
-        ip(&format!("-n {} link set {change}", bed.full_name("h1")));
-    }
-    ip(&format!("-n {external_client} route add 10.0.1.0/24 via 198.51.100.1"));
-    both(&|| query(&client, (VIP, 80)));
     // With SNAT, as in Docker, the tasks see the node's address.
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = state(node);

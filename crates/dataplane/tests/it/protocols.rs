@@ -17,11 +17,16 @@ const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 5);
 const SCTP: i32 = 132;
 
 fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])]) {
+    ensure_network(bed, tasks, services, false);
+}
+
+/// The tasks of an ingress network are behind port 5353, and do not reach each other.
+fn ensure_network(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &[Ipv4Addr])], is_ingress: bool) {
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = desired(node, tasks, services);
         let backends: BTreeSet<IpAddr> = services.iter().flat_map(|(_, tasks)| tasks.iter().map(|task| IpAddr::V4(*task))).collect();
         let ports = BTreeMap::from([((Protocol::Udp, 5353), PublishedPort { target: 53, backends })]);
-        state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
+        state.mesh = is_ingress.then(|| Mesh { network: NET.into(), ports, snat_address: None });
         let report = plane.ensure(&state);
         assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     }
@@ -73,20 +78,18 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
 
 #[test]
 fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
-    let mut bed = Testbed::new();
-    let client = bed.external_client();
-    ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])]);
-    let task = bed.container(1, CLIENT);
-    let senders = [(socket_in(&task, 4000), VIP, 53), (socket_in(&client, 4000), Ipv4Addr::new(198, 51, 100, 1), 5353)];
-    for (socket, address, port) in &senders {
-        socket.send_to(b"?", (*address, *port)).expect("a route");
+    let (vip, port) = ((VIP, 53), (Ipv4Addr::new(198, 51, 100, 1), 5353));
+    for (is_ingress, to, answer) in [(false, vip, "two 10.0.1.5"), (true, port, "two 198.51.100.2")] {
+        let mut bed = Testbed::new();
+        ensure_network(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])], is_ingress);
+        let socket = socket_in(&if is_ingress { bed.external_client() } else { bed.container(1, CLIENT) }, 4000);
+        socket.send_to(b"?", to).expect("a route");
+        ensure_network(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[TWO])], is_ingress);
+        let two = bed.container(2, TWO);
+        ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name("c4")));
+        echo(&two, "two");
+        assert_eq!(query(&socket, to), answer);
     }
-    ensure(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[TWO])]);
-    let two = bed.container(2, TWO);
-    ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name("c4")));
-    echo(&two, "two");
-    let answers = senders.map(|(socket, address, port)| query(&socket, (address, port)));
-    assert_eq!(answers, ["two 10.0.1.5", "two 198.51.100.2"]);
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn forwarded_vxlan_packets_still_get_nat() {
 fn a_published_udp_port_preserves_the_client_address() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
-    ensure(&mut bed, &[(1, ONE), (2, TWO)], &[(VIP, &[ONE, TWO])]);
+    ensure_network(&mut bed, &[(1, ONE), (2, TWO)], &[(VIP, &[ONE, TWO])], true);
     let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
     for name in ["c3", "c4"] {
         ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name(name)));

@@ -59,7 +59,7 @@ impl Testbed {
             socket: self.dir.path().join(format!("{host}.sock")),
             log: self.dir.path().join(format!("{host}.log")),
         };
-        Dataplane::new(self.prefix(host), namespace, userspace_tunnel)
+        Dataplane::new(self.prefix(host), namespace, userspace_tunnel).with_port_record(self.dir.path().join(format!("{host}.json")))
     }
 
     pub(crate) fn prefix(&self, host: u8) -> Prefix {

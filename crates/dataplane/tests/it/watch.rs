@@ -51,6 +51,7 @@ async fn detects_external_changes_and_ignores_container_links() {
         (&network, "ip rule del fwmark 0x10002".to_owned()),
         (&network, "ip link del vx0".to_owned()),
         (&host, format!("nft delete table ip {prefix}")),
+        (&host, format!("nft delete table ip {prefix}-isolation")),
         (&host, "ip route del 10.0.1.0/24".to_owned()),
         (&host, "ip route del 10.0.1.4/32".to_owned()),
         (&host, format!("bridge fdb del 02:fe:00:00:00:02 dev {prefix}in")),

@@ -1,0 +1,185 @@
+//! Gives cluster names to the containers whose DNS server is not a gateway of their networks: those that joined their first cluster network
+//! after their creation, and those that have left the network of their server.
+//!
+//! The redirects follow the driver's endpoints. dockerd 20.10 creates the namespace of a starting container after its last driver call, so
+//! the loop polls for that namespace while dockerd configures it.
+
+use super::{DnsService, gateways};
+use crate::error_chain::chain;
+use crate::network::{
+    config::NetworkConfig,
+    driver::state::{DriverState, Endpoint},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use swarm_dataplane::{
+    Error,
+    dns::{EMBEDDED_RESOLVER, Redirect, RedirectListener, remove_redirect},
+};
+use swarm_types::NetworkId;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep},
+};
+
+/// Much shorter than the time that dockerd needs between creating a namespace and starting its process.
+const NAMESPACE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// After this time only the periodic pass finds the namespace.
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(in crate::network) struct DnsRedirects {
+    dns: Arc<DnsService>,
+    state: Arc<Mutex<DriverState>>,
+    config: watch::Receiver<NetworkConfig>,
+    /// By the path of the container's namespace. The lock also serializes the changes.
+    active: Mutex<BTreeMap<PathBuf, (Redirect, RedirectListener)>>,
+    namespace_expected: Notify,
+}
+
+impl DnsRedirects {
+    pub(in crate::network) fn new(
+        dns: Arc<DnsService>,
+        state: Arc<Mutex<DriverState>>,
+        config: watch::Receiver<NetworkConfig>,
+    ) -> Arc<Self> {
+        Arc::new(Self { dns, state, config, active: Mutex::default(), namespace_expected: Notify::new() })
+    }
+
+    /// Updates the redirect of the endpoint's container after the endpoint has joined or left.
+    pub(in crate::network) async fn on_endpoint_changed(self: &Arc<Self>, id: &str) {
+        let endpoint = self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().get(id).cloned();
+        let Some((resolver, container)) = endpoint.and_then(|endpoint| resolver_of(&endpoint).zip(endpoint.sandbox)) else { return };
+        // The rules of a previous agent would keep the container from the embedded resolver.
+        if !self.reconcile((resolver == EMBEDDED_RESOLVER).then_some(container)).await {
+            self.namespace_expected.notify_one();
+        }
+    }
+
+    /// Runs until the config's channel closes.
+    pub(in crate::network) async fn run(self: Arc<Self>) {
+        if self.config.clone().wait_for(|config| !matches!(config, NetworkConfig::Unknown)).await.is_err() {
+            return;
+        }
+        let mut poll_until = Instant::now();
+        loop {
+            let is_waiting = !self.reconcile(None).await && Instant::now() < poll_until;
+            tokio::select! {
+                () = self.namespace_expected.notified() => poll_until = Instant::now() + NAMESPACE_TIMEOUT,
+                () = sleep(if is_waiting { NAMESPACE_POLL_INTERVAL } else { RECONCILE_INTERVAL }) => {}
+            }
+        }
+    }
+
+    /// Returns `false` if a namespace does not exist yet. The container `inherited` may have rules without being in `active`.
+    async fn reconcile(self: &Arc<Self>, inherited: Option<PathBuf>) -> bool {
+        let this = Arc::clone(self);
+        let reconciled = tokio::task::spawn_blocking(move || this.ensure_redirects(inherited)).await;
+        reconciled.inspect_err(|error| tracing::warn!(%error, "could not redirect the DNS queries of containers")).unwrap_or(true)
+    }
+
+    fn ensure_redirects(&self, inherited: Option<PathBuf>) -> bool {
+        let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let view = self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default();
+        let is_gateway = |network, address| view.tables.get(&network).is_some_and(|table| gateways(table).contains(&address));
+        let desired = plan_redirects(self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().values(), is_gateway);
+        let warn = |container: &Path, error: Error| {
+            tracing::warn!(namespace = %container.display(), error = %chain(&error), "could not change the DNS redirect of a container");
+        };
+        let obsolete: BTreeSet<_> = active.keys().cloned().chain(inherited).filter(|container| !desired.contains_key(container)).collect();
+        for container in obsolete {
+            match remove_redirect(&container) {
+                Ok(()) => drop(active.remove(&container)),
+                Err(error) => warn(&container, error),
+            }
+        }
+        let mut has_all_namespaces = true;
+        for (container, redirect) in desired {
+            if active.get(&container).is_some_and(|(loaded, _)| *loaded == redirect) {
+                continue;
+            }
+            match self.dns.server.redirect(&container, redirect.clone()) {
+                Ok(Some(listener)) => drop(active.insert(container, (redirect, listener))),
+                Ok(None) => has_all_namespaces = false,
+                Err(error) => warn(&container, error),
+            }
+        }
+        has_all_namespaces
+    }
+}
+
+#[cfg(test)]
+impl DnsRedirects {
+    /// For tests of a driver whose containers have no namespace.
+    pub(in crate::network) fn without_config(state: &Arc<Mutex<DriverState>>) -> Arc<Self> {
+        let dns = DnsService::new(swarm_dataplane::Prefix::of("redirects"), "/nonexistent".into(), Arc::default());
+        Self::new(Arc::new(dns), Arc::clone(state), watch::Sender::default().subscribe())
+    }
+}
+
+fn resolver_of(endpoint: &Endpoint) -> Option<IpAddr> {
+    endpoint.attachment.as_ref()?.request.resolver
+}
+
+/// Returns the redirects by the path of the container's namespace.
+fn plan_redirects<'a>(
+    endpoints: impl Iterator<Item = &'a Endpoint>,
+    is_gateway: impl Fn(NetworkId, IpAddr) -> bool,
+) -> BTreeMap<PathBuf, Redirect> {
+    let mut by_container = BTreeMap::<&PathBuf, Vec<&Endpoint>>::new();
+    for endpoint in endpoints.filter(|endpoint| endpoint.joined.is_some()) {
+        if let Some(container) = &endpoint.sandbox {
+            by_container.entry(container).or_default().push(endpoint);
+        }
+    }
+    let plan = |(container, endpoints): (&PathBuf, Vec<&Endpoint>)| {
+        let (resolver, first) = endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)))?;
+        let redirect = Redirect { resolver, client: (first.network.to_string(), first.address.into()) };
+        (!endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver))).then(|| (container.clone(), redirect))
+    };
+    by_container.into_iter().filter_map(plan).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::{AttachRequest, driver::state::Attachment};
+    use swarm_types::TaskId;
+
+    #[test]
+    fn only_a_container_that_reaches_no_gateway_gets_a_redirect() {
+        let (network, gateway) = (|number: u8| NetworkId::from_random([number; 16]), |number: u8| IpAddr::from([10, 0, number, 1]));
+        let endpoint = |number: u8, resolver: Option<IpAddr>, is_joined: bool| Endpoint {
+            network: network(number),
+            address: [10, 0, number, 5].into(),
+            ipv6: None,
+            mac: [0; 6],
+            interface: None,
+            sandbox: Some("/container".into()),
+            joined: is_joined.then_some(1),
+            attachment: Some(Attachment {
+                task: TaskId::from_random([number; 16]),
+                addresses: vec![],
+                request: AttachRequest { resolver, ..AttachRequest::default() },
+            }),
+        };
+        let (first, embedded) = (Some(gateway(1)), Some(EMBEDDED_RESOLVER));
+        for (case, endpoints, expected) in [
+            ("created on its networks", vec![endpoint(2, first, true), endpoint(1, first, true)], None),
+            ("left the network of its server", vec![endpoint(1, first, false), endpoint(2, first, true)], first),
+            ("connected later", vec![endpoint(2, embedded, true)], embedded),
+            ("disconnected again", vec![endpoint(2, embedded, false)], None),
+            ("unknown server", vec![endpoint(2, None, true)], None),
+        ] {
+            let planned = plan_redirects(endpoints.iter(), |id, address| (1..=2).any(|n| (network(n), gateway(n)) == (id, address)));
+            let expected = expected.map(|resolver| Redirect { resolver, client: (network(2).to_string(), [10, 0, 2, 5].into()) });
+            assert_eq!(planned.into_values().next(), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Keeps the containers of a host out of the networks that they are not attached to. The functions run in the host namespace.
+//!
+//! VXLAN has no authentication, and masquerading gives a container's packets the address of its node. So each node drops what its
+//! containers send to the VXLAN port, on this host and on any other. The rules ignore the VNI, because one segmented (GSO) packet can
+//! carry several. The same table keeps the tasks of the ingress network off the engine's bridges, and other machines off
+//! `docker_gwbridge`.
+//!
+//! The rules know the engine's default names for bridges, so they cover a new bridge at once. A full pass adds the other names.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use futures_util::TryStreamExt as _;
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
+
+use crate::desired::{DesiredState, Family};
+use crate::error::Error;
+use crate::kernel::{Kernel, has_ipv6};
+use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
+use crate::nft;
+use crate::report::Report;
+use crate::rules::{Table, block};
+use crate::table_loader::{LoadedTable, load};
+
+/// The engine's default names for bridges, as nftables patterns.
+const ENGINE_BRIDGES: [&str; 3] = ["docker0", "docker_gwbridge", "br-*"];
+
+/// The loaded tables, one per address family.
+#[derive(Debug, Default)]
+pub(crate) struct Isolation {
+    tables: Vec<LoadedTable>,
+    /// The input of `tables`. `None` after a failure.
+    settings: Option<Settings>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Settings {
+    vtep: IpAddr,
+    data_port: u16,
+    families: BTreeSet<Family>,
+}
+
+impl Settings {
+    fn of(desired: &DesiredState) -> Self {
+        let ingress = desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network));
+        let families = ingress.into_iter().flat_map(|ingress| ingress.families()).chain([Family::of(desired.vtep)]);
+        let families = families.filter(|family| *family == Family::V4 || has_ipv6()).collect();
+        Self { vtep: desired.vtep, data_port: desired.data_port, families }
+    }
+}
+
+impl Isolation {
+    pub(crate) fn is_current(&self, desired: &DesiredState) -> bool {
+        self.settings == Some(Settings::of(desired))
+    }
+
+    pub(crate) fn ensure(&mut self, prefix: Prefix, desired: &DesiredState, report: &mut Report) -> Result<(), Error> {
+        self.settings = None;
+        let mut previous = std::mem::take(&mut self.tables);
+        let settings = Settings::of(desired);
+        let bridges = Bridges::classify(&Kernel::with_connection(async |kernel| observe_devices(kernel, settings.vtep).await)?);
+        let with_previous = |family: &Family| {
+            let position = previous.iter().position(|loaded| loaded.table.family == *family);
+            (table(prefix, *family, settings.data_port, &bridges), position.map(|position| previous.swap_remove(position)))
+        };
+        let tables: Vec<_> = settings.families.iter().map(with_previous).collect();
+        let is_unchanged = tables.iter().all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
+        self.tables = load(tables, true, report)?;
+        report.end_step("isolation of containers", is_unchanged);
+        self.settings = Some(settings);
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, prefix: Prefix) -> Result<(), Error> {
+        *self = Self::default();
+        nft::delete(Family::V4, &prefix.isolation_table())?;
+        if has_ipv6() { nft::delete(Family::V6, &prefix.isolation_table()) } else { Ok(()) }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct HostDevice {
+    name: String,
+    /// The device is a bridge, and all its ports are veth devices.
+    has_only_containers: bool,
+    has_vtep: bool,
+}
+
+/// The exceptions to [`ENGINE_BRIDGES`].
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Bridges {
+    /// Devices that match a pattern but lead to other machines, such as `br-lan`.
+    external: Vec<String>,
+    /// Bridges of containers that match no pattern.
+    renamed: Vec<String>,
+}
+
+impl Bridges {
+    fn classify(devices: &[HostDevice]) -> Self {
+        let mut bridges = Self::default();
+        // Other characters would need escaping in a rule.
+        let is_plain = |device: &&HostDevice| device.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        for HostDevice { name, has_only_containers, has_vtep } in devices.iter().filter(is_plain) {
+            let has_engine_name = name.starts_with("br-") || ENGINE_BRIDGES.contains(&name.as_str());
+            match (has_engine_name, *has_only_containers && !has_vtep) {
+                (true, false) => bridges.external.push(name.clone()),
+                (false, true) => bridges.renamed.push(name.clone()),
+                (true, true) | (false, false) => {}
+            }
+        }
+        bridges
+    }
+}
+
+async fn observe_devices(kernel: &Kernel, vtep: IpAddr) -> Result<Vec<HostDevice>, Error> {
+    let links: Vec<LinkMessage> = kernel.handle.link().get().execute().try_collect().await.map_err(Error::netlink("list devices"))?;
+    let underlay = kernel.device_with(vtep).await?;
+    let is_kind = |link: &LinkMessage, kind: InfoKind| {
+        let kind = LinkInfo::Kind(kind);
+        link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.contains(&kind)))
+    };
+    let describe = |link: &LinkMessage| {
+        let name = link.attributes.iter().find_map(|it| if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None })?;
+        let mut ports = links.iter().filter(|port| port.attributes.contains(&LinkAttribute::Controller(link.header.index)));
+        let has_only_containers = is_kind(link, InfoKind::Bridge) && ports.all(|port| is_kind(port, InfoKind::Veth));
+        Some(HostDevice { name, has_only_containers, has_vtep: underlay == Some(link.header.index) })
+    };
+    Ok(links.iter().filter_map(describe).collect())
+}
+
+fn table(prefix: Prefix, family: Family, data_port: u16, bridges: &Bridges) -> Table {
+    let rules = |side: &str, names: &[String], verdict: &str| -> Vec<String> {
+        names.iter().map(|name| format!("{side} \"{name}\" {verdict}")).collect()
+    };
+    let engine = ENGINE_BRIDGES.map(str::to_owned);
+    let containers = [&engine[..], &bridges.renamed].concat();
+    let mut base = String::new();
+    let senders = [
+        vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")],
+        rules("iifname", &bridges.external, "return"),
+        rules("iifname", &containers, "drop"),
+    ];
+    block(&mut base, "chain senders", &senders.concat());
+    // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass the forward hook.
+    let receivers =
+        [rules("oifname", &bridges.external, "goto senders"), rules("oifname", &containers, "return"), vec!["goto senders".into()]];
+    block(&mut base, "chain receivers", &receivers.concat());
+    block(&mut base, "chain from_ingress", &[rules("oifname", &bridges.external, "return"), rules("oifname", &engine, "drop")].concat());
+    let hook = |hook: &str| format!("type filter hook {hook} priority -1; policy accept;");
+    block(&mut base, "chain to_host", &[hook("input"), format!("udp dport {data_port} jump senders")]);
+    let unpublished = format!("iifgroup {HOST_UPLINK_GROUP} ct state new ct status & dnat == 0 jump from_ingress");
+    // Engines before 28 leave this to the policy of `FORWARD`.
+    let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" ct state new ct status & dnat == 0 drop".to_owned();
+    block(&mut base, "chain routed", &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks]);
+    Table::of_chains(family, prefix.isolation_table(), base)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ports_and_the_node_address_of_a_bridge_outweigh_its_name() {
+        let devices = [
+            ("docker0", true, false),
+            ("br-0123456789ab", true, false),
+            ("br-lan", false, false),
+            ("br-nested", true, true),
+            ("shop0", true, false),
+            ("vmbr0", false, false),
+            ("br0", true, true),
+            ("a\"b", true, false),
+        ];
+        let devices = devices.map(|(name, has_only_containers, has_vtep)| HostDevice { name: name.into(), has_only_containers, has_vtep });
+        let expected = Bridges { external: vec!["br-lan".into(), "br-nested".into()], renamed: vec!["shop0".into()] };
+        assert_eq!(Bridges::classify(&devices), expected);
+    }
+}
