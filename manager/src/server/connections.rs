@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - File descriptors stay free for the log, however many peers connect. A log that cannot open a file stops the manager.
-//! - Peers without a certificate share a small number of short connections.
+//! - Peers without a certificate share a small number of short connections. They never evict a connection with a certificate.
+//! - Each stage before the authentication has its own pool, so a connection that stays silent or anonymous never evicts a handshake.
 //! - One node has at most a quarter of all connections.
 
 use super::{
@@ -16,7 +17,7 @@ use hyper_util::{
     server::conn::auto,
 };
 use rustix::process::{Resource, getrlimit};
-use rustls::ServerConfig;
+use rustls::{ServerConfig, server::Acceptor};
 use std::{
     net::SocketAddr,
     sync::{Arc, RwLock},
@@ -29,12 +30,12 @@ use tokio::{
     sync::Semaphore,
     time::timeout,
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tower::ServiceExt;
 
 /// File descriptors that connections leave for the log, snapshots and the private socket.
 const FILES_RESERVED: usize = 256;
-/// Limits concurrent handshakes, and separately connections without a certificate. A join needs two short requests.
+/// The size of each pool. A join needs two short requests.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
 /// Connections of one node; more are closed. An agent has one for its session, and one for each client of its logs or containers.
 const NODE_CONNECTIONS_MAX: usize = 1100;
@@ -63,10 +64,10 @@ pub type LiveTls = Arc<RwLock<Arc<ServerConfig>>>;
 pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
     let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
     let connections_max = files.saturating_sub(FILES_RESERVED).max(files / 2).min(Semaphore::MAX_PERMITS);
-    let quarter_or = |count_max: usize| (connections_max / 4).clamp(1, count_max);
+    let share = |divisor: usize, count_max: usize| (connections_max / divisor).clamp(1, count_max);
     let connections = Arc::new(Semaphore::new(connections_max));
-    let [handshakes, anonymous] = [(); 2].map(|()| HostPool::new(quarter_or(ANONYMOUS_CONNECTIONS_MAX)));
-    let server = Arc::new(Server { tls, router, anonymous, node_connections: Quota::new(quarter_or(NODE_CONNECTIONS_MAX)) });
+    let [silent, handshakes, anonymous] = [(); 3].map(|()| HostPool::new(share(6, ANONYMOUS_CONNECTIONS_MAX)));
+    let server = Arc::new(Server { tls, router, handshakes, anonymous, node_connections: Quota::new(share(4, NODE_CONNECTIONS_MAX)) });
     loop {
         if connections.available_permits() == 0 {
             tracing::warn!(connections_max, "new connections wait: raise the manager's limit on open files");
@@ -82,13 +83,10 @@ pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
                 continue;
             }
         };
-        let Some(handshake) = handshakes.lease(from.ip()).await else {
-            tracing::debug!(%from, "closed a connection: too many handshakes of this host are under way");
-            continue;
-        };
+        let lease = silent.lease(from.ip()).await;
         let server = Arc::clone(&server);
         tokio::spawn(async move {
-            if let Err(reason) = server.serve_connection(tcp, from, handshake).await {
+            if let Err(reason) = server.serve_connection(tcp, from, lease).await {
                 tracing::debug!(%from, %reason, "closed a connection");
             }
             drop(permit);
@@ -103,25 +101,31 @@ type CloseReason = Box<dyn std::error::Error + Send + Sync>;
 struct Server {
     tls: LiveTls,
     router: Router,
+    handshakes: HostPool,
     anonymous: HostPool,
     /// By node id.
     node_connections: Quota<String>,
 }
 
 impl Server {
-    async fn serve_connection(&self, tcp: TcpStream, from: SocketAddr, mut handshake: Lease) -> Result<(), CloseReason> {
+    async fn serve_connection(&self, tcp: TcpStream, from: SocketAddr, mut silent: Lease) -> Result<(), CloseReason> {
         const TOO_MANY: &str = "the peer has too many connections";
         tcp.set_nodelay(true)?;
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.tls.read().expect("the lock is not poisoned")));
         // Without the boxes this future would hold several copies of the TLS state for as long as the connection lives.
-        let accept = Box::pin(async { acceptor.accept(tcp).await.map(Box::new) });
-        let stream = timeout(HANDSHAKE_TIMEOUT, handshake.run(accept)).await?.ok_or(TOO_MANY)??;
+        let accept = Box::pin(async move {
+            let hello = silent.run(LazyConfigAcceptor::new(Acceptor::default(), tcp)).await.ok_or(TOO_MANY)??;
+            let mut handshake = silent.run(self.handshakes.lease(from.ip())).await.ok_or(TOO_MANY)?;
+            drop(silent);
+            let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
+            let stream = handshake.run(hello.into_stream(tls)).await.ok_or(TOO_MANY)??;
+            Ok::<_, CloseReason>((Box::new(stream), handshake))
+        });
+        let (stream, mut handshake) = timeout(HANDSHAKE_TIMEOUT, accept).await??;
         let peer = Peer::from_chain(stream.get_ref().1.peer_certificates())
             .inspect_err(|error| tracing::warn!(%from, %error, "refused a certificate that is not a node's"))?;
         let Some(identity) = peer.identity() else {
             // The connection counts as a handshake while it waits here.
-            let lease = timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip()))).await?;
-            let mut lease = lease.flatten().ok_or(TOO_MANY)?;
+            let mut lease = timeout(HANDSHAKE_TIMEOUT, handshake.run(self.anonymous.lease(from.ip()))).await?.ok_or(TOO_MANY)?;
             drop(handshake);
             return lease.run(Box::pin(self.serve_http(stream, peer, from, ANONYMOUS_LIFETIME))).await.ok_or(TOO_MANY)?;
         };

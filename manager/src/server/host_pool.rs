@@ -1,7 +1,7 @@
 //! Shares a fixed number of connections among hosts that have not shown a certificate.
 //!
-//! A limit per host is not enough: a few hosts together would fill the pool and keep nodes from connecting. So a new connection in a
-//! full pool evicts the oldest connection of the host that has the most. If each host has one, it evicts the oldest of all.
+//! A new connection in a full pool evicts the oldest connection of the host that has the most. If each host has one, it evicts the oldest
+//! of all. No host is refused for the connections that it holds: its containers share its address, and would lock its agent out.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,8 +14,6 @@ use tokio::{
     time::Instant,
 };
 
-/// One host may use at most `1 / HOST_SHARE` of the pool.
-const HOST_SHARE: usize = 4;
 /// The only connection of a host is not evicted before this age. Otherwise a thousand nodes that connect at once would evict each other.
 const EVICTION_AGE: Duration = Duration::from_secs(2);
 
@@ -24,7 +22,7 @@ type Connection = (Instant, oneshot::Sender<()>);
 
 pub(super) struct HostPool {
     free: Arc<Semaphore>,
-    per_host_max: usize,
+    size: usize,
     /// The connections of each host, oldest first.
     connections: Mutex<HashMap<IpAddr, VecDeque<Connection>>>,
 }
@@ -37,12 +35,12 @@ pub(super) struct Lease {
 
 impl HostPool {
     pub(super) fn new(size: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(size)), per_host_max: size.div_ceil(HOST_SHARE), connections: Mutex::default() }
+        Self { free: Arc::new(Semaphore::new(size)), size, connections: Mutex::default() }
     }
 
-    /// Returns `None` if the host has its share already. Waits if the pool is full and no host has more than one connection.
-    pub(super) async fn lease(&self, host: IpAddr) -> Option<Lease> {
-        let eviction_rx = self.register(host)?;
+    /// Waits if the pool is full and no host has more than one connection.
+    pub(super) async fn lease(&self, host: IpAddr) -> Lease {
+        let eviction_rx = self.register(host);
         let evict = async {
             loop {
                 tokio::time::sleep(self.evict_oldest(host)).await;
@@ -50,7 +48,7 @@ impl HostPool {
         };
         tokio::select! {
             biased;
-            permit = Arc::clone(&self.free).acquire_owned() => Some(Lease { eviction_rx, _permit: permit.ok()? }),
+            permit = Arc::clone(&self.free).acquire_owned() => Lease { eviction_rx, _permit: permit.expect("the semaphore is never closed") },
             never = evict => never,
         }
     }
@@ -69,26 +67,21 @@ impl HostPool {
         EVICTION_AGE
     }
 
-    fn register(&self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
+    fn register(&self, host: IpAddr) -> oneshot::Receiver<()> {
         let mut hosts = self.connections.lock().expect("the lock is not poisoned");
         hosts.retain(|_, connections| {
             connections.retain(|(_, eviction_tx)| !eviction_tx.is_closed());
             !connections.is_empty()
         });
-        let own = hosts.get(&host).map_or(0, VecDeque::len);
-        if own >= self.per_host_max {
-            return None;
-        }
-        if self.free.available_permits() == 0 {
-            match hosts.values_mut().max_by_key(|connections| connections.len()) {
-                Some(most) if most.len() > own + 1 => drop(most.pop_front()),
-                _ if own > 0 => return None,
-                _ => {}
-            }
-        }
         let (eviction_tx, eviction_rx) = oneshot::channel();
         hosts.entry(host).or_default().push_back((Instant::now(), eviction_tx));
-        Some(eviction_rx)
+        if hosts.values().map(VecDeque::len).sum::<usize>() > self.size
+            && let Some((_, most)) = hosts.iter_mut().max_by_key(|(other, connections)| (connections.len(), **other == host))
+            && most.len() > 1
+        {
+            most.pop_front();
+        }
+        eviction_rx
     }
 }
 
@@ -112,7 +105,7 @@ mod tests {
         for _ in 0..100 {
             let (pool, start) = (HostPool::new(8), Instant::now());
             for n in 0..16 {
-                let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await.expect("it is the host's first");
+                let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await;
                 tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
             }
             assert_eq!(start.elapsed(), EVICTION_AGE);
@@ -120,17 +113,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_few_hosts_cannot_keep_others_out() {
+    async fn idle_connections_keep_neither_their_own_host_nor_others_out() {
         let (pool, host) = (HostPool::new(8), |n| IpAddr::from([192, 0, 2, n]));
+        let start = Instant::now();
+        let mut other = pool.lease(host(2)).await;
         let mut idle = tokio::task::JoinSet::new();
-        for n in [1, 1, 2, 2, 3, 3, 4, 4] {
-            let mut lease = pool.lease(host(n)).await.expect("the pool has space");
-            idle.spawn(async move { lease.run(std::future::pending::<()>()).await });
+        for n in 0..80 {
+            let mut lease = pool.lease(host(1)).await;
+            idle.spawn(async move { lease.run(std::future::pending::<()>()).await.map_or(n, |()| unreachable!()) });
         }
-        assert!(pool.lease(host(1)).await.is_none(), "it has its share");
-        let newcomer = pool.lease(host(5)).await;
-        assert!(newcomer.is_some());
-        assert!(matches!(idle.join_next().await, Some(Ok(None))), "one connection was evicted");
-        assert!(pool.lease(host(5)).await.is_none(), "hosts with equal shares do not evict each other");
+        let mut agent = pool.lease(host(1)).await;
+        let mut newcomer = pool.lease(host(3)).await;
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        for oldest in 0..75 {
+            assert_eq!(idle.join_next().await.expect("is evicted").expect("no panic"), oldest);
+        }
+        for lease in [&mut other, &mut agent, &mut newcomer] {
+            assert!(lease.run(tokio::task::yield_now()).await.is_some());
+        }
     }
 }

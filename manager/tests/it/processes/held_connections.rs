@@ -34,10 +34,13 @@ const MEMORY_BYTES_MAX: u64 = 100 << 20;
 
 /// A connection from one of several hosts; `None` if the manager closes it.
 async fn connect(addr: &str, tls: &Arc<ClientConfig>, host: u8) -> Option<TlsStream<TcpStream>> {
+    TlsConnector::from(Arc::clone(tls)).connect(swarm_pki::manager_server_name(), connect_tcp(addr, host).await?).await.ok()
+}
+
+async fn connect_tcp(addr: &str, host: u8) -> Option<TcpStream> {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((Ipv4Addr::new(127, 254, 0, host), 0).into()).unwrap();
-    let tcp = socket.connect(addr.parse().unwrap()).await.ok()?;
-    TlsConnector::from(Arc::clone(tls)).connect(swarm_pki::manager_server_name(), tcp).await.ok()
+    socket.connect(addr.parse().unwrap()).await.ok()
 }
 
 /// Sends the first `bytes` of several requests and never finishes them. Counts the bytes that the manager accepts.
@@ -121,4 +124,15 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     // A new host still joins.
     certify(manager, &manager.dir.with_file_name("newcomer"), "Worker").await;
     drop(open);
+
+    // The containers of a host share its address. They stay silent, or stay anonymous.
+    let mut held = Vec::new();
+    for _ in 0..CONNECTIONS {
+        held.push((connect_tcp(&manager.addr, 7).await, connect(&manager.addr, &anonymous, 7).await));
+    }
+    let stream = connect(&manager.addr, &worker, 7).await.expect("the agent of that host connects");
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    tokio::spawn(connection);
+    let request = Request::get(format!("https://manager{}", paths::CA_ROOT)).body(String::new()).unwrap();
+    assert_eq!(sender.send_request(request).await.unwrap().status(), 200);
 }
