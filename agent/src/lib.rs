@@ -11,6 +11,7 @@ pub mod membership;
 
 mod backend;
 mod manager_dialer;
+pub mod manager_dir;
 mod node_stream;
 mod socket_file;
 mod task_labels;

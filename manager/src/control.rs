@@ -4,6 +4,7 @@ use crate::{
     api,
     ca::Authority,
     dispatcher::Dispatcher,
+    epochs,
     raft::{RaftNode, membership::MembershipError},
     server::CallError,
     store::{Leadership, Store},
@@ -18,9 +19,9 @@ use hyper::{
 };
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
-use swarm_pki::CertStore;
+use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::{ManagerAddresses, ManagerPhase, ManagerStatus, RenewRequest, RenewResponse, paths};
-use swarm_types::{ClusterId, NodeId, RemoteManager, limits};
+use swarm_types::{ClusterId, Finding, NodeId, RemoteManager, limits};
 use tokio::{
     net::UnixListener,
     sync::{Notify, watch},
@@ -46,6 +47,9 @@ pub struct Control {
     pub stop: Arc<Notify>,
     pub certs_changed: Arc<Notify>,
     pub certs: CertStore,
+    pub identity: Arc<LiveIdentity>,
+    /// The managers of older epochs that still run.
+    pub older_managers_rx: watch::Receiver<Vec<Finding>>,
     pub authority: Authority,
     pub addresses: watch::Sender<ManagerAddresses>,
     pub dispatcher: Dispatcher,
@@ -103,6 +107,7 @@ fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerS
     status.managers = managers;
     status.reachable_managers = peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count() as u64;
     status.cluster = cluster;
+    status.findings = epochs::superseded(&state).into_iter().chain(control.older_managers_rx.borrow().clone()).collect();
     status.remote_managers = peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect();
     status
 }
@@ -135,7 +140,7 @@ async fn certs_changed(State(control): State<Control>) {
 /// Renews this node's certificate even if it has expired, as all have after a long shutdown of the cluster. The route needs no
 /// authentication: a process with access to this socket can also read the cluster's keys.
 async fn renew(State(control): State<Control>, Json(request): Json<RenewRequest>) -> Result<Json<RenewResponse>, CallError> {
-    control.authority.renew(control.node_id.as_str(), &request.csr).await.map(Json)
+    control.authority.renew_own(control.identity.current().identity(), &request.csr).await.map(Json)
 }
 
 /// Removes this manager from Raft, so that it no longer counts towards the quorum. Fails for the last manager.

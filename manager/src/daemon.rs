@@ -8,6 +8,7 @@ use crate::{
     control::{self, Control, Phase},
     disk_space::DiskSpace,
     dispatcher::{Dispatcher, Timing},
+    epochs::{self, EpochAnnouncer},
     events::EventLog,
     force_new, hints, known_managers,
     leader_client::LeaderClient,
@@ -199,8 +200,9 @@ async fn start(
     let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, identity.node_id, events.clone(), logs.clone());
     let clock = raft.clone();
     let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(&peers))).with_clock(move || clock.clock_fault());
+    let authority = ca::Authority::new(store.clone(), Arc::clone(&peers), raft.raft_id);
+    let context = context.with_renewal_window(authority.renewal_window.clone());
     let docker_api = api::router(context.clone());
-    let authority = ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: raft.raft_id };
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: identity.node_id },
         ca: authority.clone(),
@@ -214,7 +216,16 @@ async fn start(
     };
     let (listen, advertise) = (config.listen_addr.to_string(), config.advertise_addr.clone());
     let addresses = watch::Sender::new(ManagerAddresses { listen, advertise, ..ManagerAddresses::default() });
+    let announcer = EpochAnnouncer {
+        store: store.clone(),
+        peers: Arc::clone(&peers),
+        identity: Arc::clone(&live),
+        addresses_rx: addresses.subscribe(),
+        findings_tx: watch::Sender::default(),
+    };
     let control = Control {
+        identity: Arc::clone(&live),
+        older_managers_rx: announcer.findings_tx.subscribe(),
         addresses: addresses.clone(),
         dispatcher: dispatcher.clone(),
         phase: phase.subscribe(),
@@ -245,7 +256,8 @@ async fn start(
     loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
     loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
     loops.spawn("root certificate rotation", ca::rotation::run(store.clone()));
-    loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
+    loops.spawn("certificate reload", reload_certificates(certs, certs_changed, Arc::clone(&live), roots, Arc::clone(&peers), tls));
+    loops.spawn("worker release", epochs::release_workers(store.clone(), dispatcher.clone()));
 
     let participate = async {
         match become_member(&config, &mut identity, init.as_ref(), &mut member, &raft, &phase).await {
@@ -253,7 +265,9 @@ async fn start(
                 phase.send_replace(Phase::Ready);
                 loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
                 loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
-                loops.spawn("manager hints", hints::run(store.clone(), addresses.subscribe()));
+                loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
+                loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
+                loops.spawn("epoch announcements", announcer.run());
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await
@@ -415,6 +429,7 @@ async fn create_cluster(config: &Config, identity: &Identity, init: &InitFile, n
     };
     let mut node = first_node(config, init, raft.raft_id);
     node.certificate_until = Timestamp::from_system(identity.stored.credentials.identity().not_after);
+    node.key_digest = Some(identity.stored.credentials.key().digest());
     let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster))), Change::create(Object::Node(Arc::new(node)))];
     changes.extend(ingress_network(&changes, advertised_socket(config, init).is_some_and(|addr| addr.is_ipv6()), now)?);
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.context("could not record the cluster")?;

@@ -32,7 +32,10 @@ use std::{
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raftlog::{Keys, RaftLog, SnapshotStore};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
-use swarm_types::{Actor, NodeId, Role};
+use swarm_types::{Actor, NodeId, RemoteManager, Role};
+
+/// Each former manager costs a connection attempt every few seconds. The oldest ones beyond this number are forgotten.
+const FORMER_MANAGERS_MAX: usize = 16;
 
 /// Consumes the marker file, if it exists, and records a new Raft id. Fails if this manager never joined a cluster.
 pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
@@ -119,9 +122,9 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     Ok(())
 }
 
-/// Returns the seconds from which a new epoch derives.
+/// Returns the microseconds from which a new epoch derives. Two managers that are forced at once must not get the same epoch.
 pub(crate) fn unix_time() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(0))
 }
 
 async fn newest(store: &Store) -> Result<State> {
@@ -149,10 +152,24 @@ pub(crate) fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &
     // The epoch changes in the same batch as the nodes, so a retry does not raise it again. It is based on the time, because another
     // manager may have forced a new cluster earlier and been lost too.
     if let Some(cluster) = state.cluster().filter(|_| !changes.is_empty()) {
-        let updated = Cluster { epoch: now.max(cluster.epoch + 1), ..(**cluster).clone() };
+        let newest = cluster.superseded_by.as_ref().map_or(cluster.epoch, |successor| successor.epoch);
+        let former_managers = former_managers(state, cluster, own);
+        let updated = Cluster { epoch: now.max(newest + 1), former_managers, superseded_by: None, ..(**cluster).clone() };
         changes.push(Change::update(Object::Cluster(Arc::new(updated))));
     }
     changes
+}
+
+/// Returns the managers of all epochs that the new one replaces, once for each address.
+fn former_managers(state: &State, cluster: &Cluster, own: NodeId) -> Vec<RemoteManager> {
+    let others = state.managers().filter(|node| node.id() != own);
+    let others = others.filter_map(|node| Some(RemoteManager { node_id: node.id(), addr: node.manager_addr.clone()? }));
+    let mut former = cluster.former_managers.clone();
+    for manager in others.chain(cluster.superseded_by.iter().map(|successor| successor.manager.clone())) {
+        former.retain(|earlier| earlier.addr != manager.addr);
+        former.push(manager);
+    }
+    former.split_off(former.len().saturating_sub(FORMER_MANAGERS_MAX))
 }
 
 #[cfg(test)]

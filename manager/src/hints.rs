@@ -3,13 +3,15 @@
 //! An agent learns the managers' addresses through its session. That fails after a restore on another host, and when the only manager moves.
 //! So the leader sends hints to all nodes that existed when it started or moved, and afterwards to the nodes that are not ready.
 
-use crate::store::Store;
+use crate::{epochs, store::Store};
 use std::{
     collections::BTreeSet,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
+    sync::Arc,
     time::Duration,
 };
+use swarm_pki::LiveIdentity;
 use swarm_protocol::{CLUSTER_PORT, ManagerAddresses, ManagerHint};
 use swarm_state::Node;
 use swarm_types::NodeState;
@@ -22,14 +24,14 @@ const ROUNDS_TO_ALL_NODES: u64 = 200;
 const ROUNDS_WITHOUT_PAUSE: u64 = 5;
 const ROUNDS_PER_REMINDER: u64 = 5;
 
-pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddresses>) {
+pub(crate) async fn run(store: Store, identity: Arc<LiveIdentity>, addresses_rx: watch::Receiver<ManagerAddresses>) {
     let (mut addr, mut round) = (String::new(), 0);
     let mut initial_nodes = BTreeSet::new();
     loop {
         if addr != addresses_rx.borrow().advertise {
             (addr, round) = (addresses_rx.borrow().advertise.clone(), 0);
         }
-        if store.leadership().borrow().is_own() {
+        if store.leadership().borrow().is_own() && epochs::superseded(&store.state()).is_none() {
             match round {
                 0 => initial_nodes = store.state().nodes().map(|node| node.id()).collect(),
                 ROUNDS_TO_ALL_NODES => initial_nodes.clear(),
@@ -37,7 +39,11 @@ pub(crate) async fn run(store: Store, addresses_rx: watch::Receiver<ManagerAddre
             }
             let is_active_round = round < ROUNDS_WITHOUT_PAUSE || round % ROUNDS_PER_REMINDER == 0;
             let is_due = |node: &Node| is_active_round && (initial_nodes.contains(&node.id()) || node.api.status.state != NodeState::Ready);
-            for node in store.state().nodes().filter(|node| is_due(node)) {
+            let state = store.state();
+            // A former manager's agent recognizes the new epoch by this manager's certificate, so its hint waits for the renewal.
+            let unproved = state.cluster().filter(|cluster| cluster.epoch != identity.current().identity().epoch());
+            let must_wait = |node: &Node| unproved.is_some_and(|cluster| cluster.former_managers.iter().any(|m| m.node_id == node.id()));
+            for node in state.nodes().filter(|node| is_due(node) && !must_wait(node)) {
                 if let Err(error) = send_hint(node, &addr) {
                     tracing::debug!(node = %node.id(), %error, "could not send this manager's address to a node");
                 }

@@ -1,12 +1,14 @@
-//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged log can rejoin.
+//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged log can rejoin. Keeps the
+//! epoch of the state in a file for the agent.
 
-use crate::{member, raft::RaftNode};
+use crate::{member, raft::RaftNode, store::Store};
 use serde::{Deserialize, Serialize};
 use std::{
     io,
     path::{Path, PathBuf},
     time::Duration,
 };
+use swarm_protocol::EPOCH_FILE;
 use swarm_types::{NodeId, RemoteManager};
 
 const FILE: &str = "managers.json";
@@ -59,9 +61,7 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
         };
         let mut failed = false;
         if let Some(current) = current.filter(|current| written.as_ref() != Some(current)) {
-            let (dir, value) = (dir.clone(), current.clone());
-            let saved = tokio::task::spawn_blocking(move || member::save(&dir, FILE, &value)).await;
-            match saved.unwrap_or_else(|stopped| Err(io::Error::other(stopped))) {
+            match save(&dir, FILE, current.clone()).await {
                 Ok(()) => written = Some(current),
                 Err(error) => {
                     tracing::warn!(%error, "could not save the list of managers");
@@ -75,4 +75,25 @@ pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
             return;
         }
     }
+}
+
+/// Keeps [`EPOCH_FILE`] up to date until the store stops. The epoch in the file never decreases, although a restart replays older ones.
+pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
+    let mut cluster_rx = store.watch_cluster();
+    // An unreadable file is replaced.
+    let mut written: Option<u64> = member::load(&dir.join(EPOCH_FILE)).unwrap_or_default();
+    while let Ok(Some(epoch)) = cluster_rx.wait_for(|c| c.as_ref().map(|c| c.epoch) > written).await.map(|c| c.as_ref().map(|c| c.epoch)) {
+        match save(&dir, EPOCH_FILE, epoch).await {
+            Ok(()) => written = Some(epoch),
+            Err(error) => {
+                tracing::warn!(%error, "could not save the epoch of the state");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn save(dir: &Path, name: &'static str, value: impl Serialize + Send + 'static) -> io::Result<()> {
+    let dir = dir.to_owned();
+    tokio::task::spawn_blocking(move || member::save(&dir, name, &value)).await.map_err(io::Error::other)?
 }

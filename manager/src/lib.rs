@@ -13,6 +13,7 @@ pub mod control;
 pub mod daemon;
 pub mod disk_space;
 pub mod dispatcher;
+mod epochs;
 pub mod events;
 pub mod force_new;
 mod hints;

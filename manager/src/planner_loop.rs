@@ -96,6 +96,10 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
     let mut conflicts = 0;
     let mut is_disk_full = false;
     loop {
+        // The nodes may run the tasks of the newer epoch. Replacing them here would double them.
+        if state.cluster().is_some_and(|cluster| cluster.superseded_by.is_some()) {
+            return std::future::pending().await;
+        }
         let (now, started_at) = (Timestamp::from_system(SystemTime::now()), Instant::now());
         let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, started_at));
         let step = now.since(last_now).saturating_sub(started_at - last_started_at);

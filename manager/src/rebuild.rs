@@ -13,6 +13,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use std::{fs, io, path::Path};
 use swarm_pki::CertStore;
+use swarm_protocol::EPOCH_FILE;
 use swarm_raftlog::{KeysError, LogError, SnapshotError, Wipe, set_aside, wipe};
 use swarm_types::NodeId;
 
@@ -97,7 +98,10 @@ pub fn is_initialized(dir: &Path) -> Result<bool> {
 
 /// Whether this node was a member although its member file is missing. A founder must not create its cluster twice.
 fn is_member_lost(dir: &Path, founder: Option<NodeId>, certs: &CertStore) -> Result<bool> {
-    let Some(known) = KnownManagers::load(dir).context("could not read the list of managers")? else { return Ok(false) };
+    let Some(known) = KnownManagers::load(dir).context("could not read the list of managers")? else {
+        // Only a manager that was ready has written its epoch.
+        return Ok(founder.is_none() && dir.join(EPOCH_FILE).exists());
+    };
     let own = match founder {
         Some(founder) => Some(founder),
         None => {
@@ -163,32 +167,14 @@ fn move_damaged_state(dir: &Path, member: &mut MemberFile) -> Result<()> {
     member.save(dir).context("could not write the member file")
 }
 
-/// Records that the member has joined. Removes all damaged states except the newest.
+/// Records that the member has joined.
 pub fn finish(dir: &Path, member: &mut MemberFile) -> Result<()> {
     let was_rebuilt = member.rebuild.take().is_some();
     member.finished = true;
     member.save(dir).context("could not write the member file")?;
     if was_rebuilt {
-        let last = format!("{ASIDE_PREFIX}{}", member.raft_id);
-        tracing::info!(raft_id = member.raft_id, kept = %dir.join(&last).display(), "this manager is rebuilt; the damaged state may be removed");
-        if let Err(error) = remove_older(dir, &last) {
-            tracing::warn!(%error, "could not remove an older damaged state");
-        }
-    }
-    Ok(())
-}
-
-fn remove_older(dir: &Path, last: &str) -> io::Result<()> {
-    let is_older = |name: &str| name.starts_with(ASIDE_PREFIX) && name != last;
-    // The state of an unfinished rebuild is not kept. An older directory is then the newest and must stay.
-    if !dir.join(last).exists() {
-        return Ok(());
-    }
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_name().to_str().is_some_and(is_older) {
-            fs::remove_dir_all(entry.path())?;
-        }
+        let kept = dir.join(format!("{ASIDE_PREFIX}*"));
+        tracing::info!(raft_id = member.raft_id, kept = %kept.display(), "this manager is rebuilt; the damaged state may be removed");
     }
     Ok(())
 }

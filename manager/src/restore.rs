@@ -21,7 +21,7 @@ use std::{
     os::unix::net::UnixStream,
     path::Path,
     sync::Arc,
-    time::{Instant, SystemTime},
+    time::Instant,
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
@@ -50,13 +50,9 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     apply(&mut state, demotions)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
-    let (csr, now) = (key.csr_pem()?, SystemTime::now());
-    // The root key comes first, because an external CA may require a client certificate, and this node has none yet.
-    let signed = match ca::sign(&state, &csr, node.id(), Role::Manager, now) {
-        Ok(chain) => Ok(chain),
-        Err(_) => ca::issue_certificate(&peers, &state, &csr, node.id(), Role::Manager, now).await,
-    };
+    let signed = ca::issue_with_root_key_first(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager).await;
     let chain = signed.map_err(|error| anyhow::anyhow!("could not sign this node's certificate: {}", error.message))?;
+    node.key_digest = Some(key.digest());
     let credentials = Credentials::new(&chain, key)?;
     node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
     apply(&mut state, vec![Change::create(Object::Node(Arc::new(node)))])?;

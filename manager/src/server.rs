@@ -18,6 +18,7 @@ pub(crate) use extract::{INLINE_DECODE_BYTES_MAX, caller, node_of};
 use crate::{
     ca,
     dispatcher::Dispatcher,
+    epochs,
     logs::Logs,
     node_streams::{NodeStreams, routes as stream_routes},
     raft::routes::{self as raft_routes, RaftRoutes},
@@ -82,7 +83,9 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::CA_ROOT, Permission::Anyone, get(ca::root).with_state(ca.clone())),
         route(paths::CA_ISSUE, Permission::Anyone, post(ca::issue).with_state(ca.clone())),
         route(paths::CA_RENEW, Permission::Node, post(ca::renew).with_state(ca.clone())),
-        route(paths::CA_RECORD_EXPIRY, Permission::ManagerOnly, post(ca::record_expiry).with_state(ca)),
+        route(paths::CA_RENEW_EXPIRED, Permission::Anyone, post(ca::renew_expired).with_state(ca.clone())),
+        route(paths::CA_RECORD, Permission::ManagerOnly, post(ca::record).with_state(ca)),
+        route(paths::EPOCH_ANNOUNCE, Permission::ManagerCertificate, post(epochs::receive_announcement).with_state(handlers.store.clone())),
         route(paths::SESSION, Permission::Node, post(dispatcher_routes::session).with_state(dispatcher.clone())),
         route(paths::NETWORKS_FIND, Permission::Node, post(dispatcher_routes::find_network).with_state(dispatcher.clone())),
         route(paths::NETWORKS_ATTACH, Permission::Node, post(dispatcher_routes::attach).with_state(dispatcher.clone())),

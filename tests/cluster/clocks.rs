@@ -15,6 +15,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let checks: &[Check<Cluster>] = &[
         ("a worker in 1970 reports its clock and is not promoted", worker_behind),
         ("a worker that boots a year ahead reports its clock and recovers", worker_ahead),
+        ("a warning ends when the manager's clock is corrected", manager_corrected),
         ("a single manager that boots a year ahead recovers", manager_ahead),
         ("a single manager that boots in 1970 recovers", manager_behind),
     ];
@@ -38,6 +39,17 @@ fn worker_ahead(cluster: &Cluster) -> Result<()> {
     correct_clock(cluster, WORKER)
 }
 
+fn manager_corrected(cluster: &Cluster) -> Result<()> {
+    restart_with_clock(cluster, MANAGER, -DAY / 12)?;
+    cluster.until("the clock in the node's status", TIMEOUT, || expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string()))?;
+    correct_clock(cluster, MANAGER)?;
+    cluster.until("the end of the worker's warning", TIMEOUT, || {
+        let status = &cluster.node(WORKER)?["Status"];
+        ensure!(expect_clock_warning(&status.to_string()).is_err(), "{status}");
+        Ok(())
+    })
+}
+
 fn manager_ahead(cluster: &Cluster) -> Result<()> {
     let renewals = || cluster.agent(MANAGER).log_tail(10_000).matches("the certificate was renewed").count();
     let wait_for_renewal = |before| {
@@ -49,9 +61,7 @@ fn manager_ahead(cluster: &Cluster) -> Result<()> {
     let before = renewals();
     restart_with_clock(cluster, MANAGER, 365 * DAY)?;
     wait_for_renewal(before)?;
-    let before = renewals();
-    correct_clock(cluster, MANAGER)?;
-    wait_for_renewal(before)
+    correct_clock(cluster, MANAGER)
 }
 
 fn manager_behind(cluster: &Cluster) -> Result<()> {

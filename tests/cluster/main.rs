@@ -33,6 +33,7 @@ mod newer_engine;
 mod nodes;
 mod overlay;
 mod reboots;
+mod recovery;
 mod registry;
 mod remote_access;
 mod restarts;
@@ -53,6 +54,7 @@ fn main() -> ExitCode {
     let scenarios = [
         conformance::scenarios,
         autolock_and_ca::scenarios,
+        recovery::scenarios,
         roles::scenarios,
         overlay::scenarios,
         network_changes::scenarios,

@@ -1,6 +1,6 @@
 //! The layout of the state directory.
 
-use crate::{chain, identity::record::RecordFile};
+use crate::{chain, identity::record::RecordFile, manager_dir::ManagerDir};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ pub(crate) struct Paths {
     pub(crate) files: PathBuf,
     /// Generated `resolv.conf` files of containers.
     pub(crate) resolvers: PathBuf,
-    pub(crate) manager: PathBuf,
+    pub(crate) manager: ManagerDir,
     pub(crate) manager_socket: PathBuf,
     /// The manager process holds this file locked.
     pub(crate) manager_lock: PathBuf,
@@ -38,7 +38,7 @@ impl Paths {
             worker: state_dir.join("worker"),
             files: state_dir.join("files"),
             resolvers: state_dir.join("resolvers"),
-            manager: state_dir.join("manager"),
+            manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
             manager_lock: state_dir.join("manager.lock"),
             manager_log: state_dir.join("manager.log"),
@@ -50,13 +50,13 @@ impl Paths {
 
     /// Makes the manager force a new cluster at its next start. The manager must be stopped.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
-        fs::File::create(self.manager.join(FORCE_NEW_CLUSTER_MARKER))?.sync_all()?;
-        fs::File::open(&self.manager)?.sync_all()
+        fs::File::create(self.manager.path().join(FORCE_NEW_CLUSTER_MARKER))?.sync_all()?;
+        fs::File::open(self.manager.path())?.sync_all()
     }
 
-    /// The manager must be stopped.
+    /// See [`ManagerDir::discard`].
     pub(crate) fn wipe_manager(&self) -> io::Result<()> {
-        remove_dir(&self.manager)?;
+        self.manager.discard().map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.manager.path().display())))?;
         remove_file(&self.manager_socket)?;
         remove_file(&self.manager_lock)
     }

@@ -5,6 +5,7 @@ use crate::{
     chain,
     executor::Executor,
     identity::{address::system_address, interfaces::interfaces},
+    manager_dir::ManagerDir,
     supervisor,
 };
 use http::Method;
@@ -49,7 +50,9 @@ impl HostChecks {
         dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
         // The engine's directory is absent if the engine runs in another mount namespace.
         let disks: Vec<_> = blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
-        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks, manager].concat()
+        let manager_dir = ManagerDir::new(&self.state_dir);
+        let set_aside = blocking(move || manager_dir.check_set_aside()).await;
+        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks, manager, set_aside].concat()
     }
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
@@ -71,8 +74,9 @@ impl HostChecks {
 
     /// Returns nothing if no manager responds. Other checks report a manager that should run.
     async fn fetch_manager_warnings(&self) -> Vec<Finding> {
-        let warnings = supervisor::status(&self.manager_socket).await.into_iter().flat_map(|status| status.warnings);
-        warnings.map(|text| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Read the log of swarm-agent")).collect()
+        let status = supervisor::status(&self.manager_socket).await.unwrap_or_default();
+        let to_finding = |text: &String| Finding::warning("manager", text.trim_start_matches("WARNING: "), "Read the log of swarm-agent");
+        status.warnings.iter().map(to_finding).chain(status.findings).collect()
     }
 
     async fn fetch_engine_info(&self) -> Result<Value, Box<Finding>> {

@@ -87,7 +87,7 @@ fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
         return Finding::error(
             "certificate",
             "the node's certificate has expired",
-            "If the clock is right, leave the swarm and join again",
+            "If the clock is right, run `swarm ca --renew-expired` on a manager",
         );
     };
     let message = format!("the node's certificate has {} days left", left.as_secs() / 86_400);

@@ -44,6 +44,9 @@ impl Gateway {
             ManagerView::NotReady | ManagerView::Ready => self.membership.manager_status().await,
         };
         let mut findings = match &manager {
+            Some(ManagerStatus { has_leader: false, clock_fault: Some(_), .. }) => {
+                vec![Finding::error("quorum", "the swarm has no leader", "Fix the findings about the clock and the certificate first")]
+            }
             Some(manager) if !manager.has_leader => vec![Finding::error("quorum", "the swarm has no leader", QUORUM_ADVICE)],
             Some(_) if covers_cluster => self.fetch_cluster_findings().await.unwrap_or_else(|reason| {
                 vec![Finding::error("quorum", format!("the leader did not check the cluster: {reason}"), QUORUM_ADVICE)]
@@ -75,7 +78,7 @@ fn check_membership(view: &NodeView, manager: ManagerStatus) -> Vec<Finding> {
     let state = match view.state {
         LocalNodeState::Inactive => Finding::ok("node", "this host is in no swarm"),
         LocalNodeState::Locked => Finding::error("node", "the manager is locked", "Run `swarm unlock`"),
-        _ if view.is_expired => Finding::error("node", "the certificate has expired", "Run `swarm leave --force` and join again"),
+        _ if view.is_expired => Finding::error("node", "the certificate has expired", "Run `swarm ca --renew-expired` on a manager"),
         _ if !view.error.is_empty() => Finding::error("node", &view.error, READ_LOG),
         _ if view.manager == ManagerView::NotReady => Finding::error("node", "the manager is not ready", READ_LOG),
         LocalNodeState::Active => Finding::ok("node", "the node is active"),

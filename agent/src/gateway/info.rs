@@ -120,6 +120,7 @@ fn swarm_info(view: &NodeView, manager: Option<ManagerStatus>) -> SwarmInfo {
             info.warnings.push(TWO_MANAGERS.to_owned());
         }
         info.warnings.extend(manager.warnings);
+        info.warnings.extend(manager.findings.iter().map(|finding| format!("WARNING: {}. {}", finding.message, finding.advice)));
     }
     info.warnings.extend(clock_fault.map(|fault| format!("WARNING: {fault}")));
     info

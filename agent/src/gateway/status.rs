@@ -22,7 +22,8 @@ const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm ini
 const WORKER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run \
      this command on a manager node or promote the current node to a manager.";
 const NOT_READY: &str = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-pub(crate) const EXPIRED: &str = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
+pub(crate) const EXPIRED: &str =
+    "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
 
 /// Explains why this host cannot serve cluster requests.
 pub(crate) fn no_manager(view: &NodeView) -> ApiError {

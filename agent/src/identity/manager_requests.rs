@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::Method;
 use std::sync::Arc;
-use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{IssueRequest, IssueResponse, RenewRequest, RenewResponse, paths};
+use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
+use swarm_protocol::{IssueRequest, IssueResponse, RenewExpiredRequest, RenewRequest, RenewResponse, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::NodeId;
 
@@ -20,10 +20,11 @@ pub async fn probe(addr: &str, roots: &RootBundle) -> Result<(), RpcError> {
     identify(addr, roots).await.map(drop)
 }
 
-/// Like [`probe`], and returns the node id of the manager.
-pub(crate) async fn identify(addr: &str, roots: &RootBundle) -> Result<Option<NodeId>, RpcError> {
+/// Like [`probe`], and returns the identity in the manager's certificate.
+pub(crate) async fn identify(addr: &str, roots: &RootBundle) -> Result<Option<NodeIdentity>, RpcError> {
     let tls = swarm_pki::client_config_ca(roots).into();
-    Ok(manager_id(&Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?))
+    let connection: Connection = Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::AGENT).await?;
+    Ok(connection.peer_identity())
 }
 
 pub(super) fn manager_id(connection: &Connection) -> Option<NodeId> {
@@ -43,6 +44,12 @@ pub async fn renew(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, 
         Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::ca_server_name(), ConnectOptions::AGENT)
             .await?;
     connection.call_json(paths::CA_RENEW, &RenewRequest { csr }).await
+}
+
+/// Presents no certificate, because TLS would reject the expired one.
+pub(super) async fn renew_expired(addr: &str, roots: &RootBundle, request: &RenewExpiredRequest) -> Result<RenewResponse, RpcError> {
+    let tls = swarm_pki::client_config_ca(roots).into();
+    Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?.call_json(paths::CA_RENEW_EXPIRED, request).await
 }
 
 /// Notifies a manager that this node leaves the cluster.

@@ -12,7 +12,7 @@ use std::{
 use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
-const FILE: &str = "node.json";
+pub(crate) const RECORD_FILE: &str = "node.json";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -147,7 +147,7 @@ impl RecordFile {
     /// `dir` must exist.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), path: dir.join(FILE) }
+        Self { dir: dir.to_owned(), path: dir.join(RECORD_FILE) }
     }
 
     /// Returns `None` if the host is not in a swarm.
@@ -175,7 +175,7 @@ impl RecordFile {
     }
 
     fn write_atomically(&self, text: &[u8]) -> io::Result<()> {
-        let new = self.dir.join(format!(".{FILE}.new"));
+        let new = self.dir.join(format!(".{RECORD_FILE}.new"));
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
         file.write_all(text)?;
         file.sync_all()?;
@@ -277,7 +277,7 @@ mod tests {
         let saved = record(Phase::Active, Some(3));
         file.save(&saved).expect("saves");
         assert_eq!(file.load().expect("loads"), Some(saved));
-        fs::write(dir.path().join(FILE), "{").expect("writes");
+        fs::write(dir.path().join(RECORD_FILE), "{").expect("writes");
         assert!(matches!(file.load(), Err(RecordError::Damaged { .. })));
         file.remove().expect("removes");
         file.remove().expect("removes nothing");

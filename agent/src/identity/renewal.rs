@@ -1,10 +1,13 @@
-//! Renews the node's certificate before it expires, and when the cluster changes the node's role or rotates the root.
+//! Renews the node's certificate before it expires, and when the cluster changes the node's role, its root or its epoch.
 //!
-//! After a long shutdown of the cluster all certificates have expired, and TLS rejects them. The agent of a manager then renews over the
-//! private socket of the local manager.
+//! TLS rejects a certificate that expired while the host was off. The agent then requests one for the same key, which the managers grant
+//! after `swarm ca --renew-expired`. A regular renewal with a new key follows at once.
 
 use super::{manager_requests, role_of};
-use crate::backend::{self, Endpoint};
+use crate::{
+    backend::{self, Endpoint},
+    manager_dir::ManagerDir,
+};
 use http::StatusCode;
 use std::{
     path::PathBuf,
@@ -12,9 +15,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{CertStore, ClockFault, Credentials, LiveIdentity, NodeIdentity, NodeKey, RootBundle, StoreError};
-use swarm_protocol::{ErrorCode, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{ErrorCode, RenewExpiredRequest, RenewRequest, RenewResponse, paths};
 use swarm_rpc::RpcError;
-use swarm_types::{Backoff, RemoteManager, Role};
+use swarm_types::{Backoff, NodeId, RemoteManager, Role};
 use tokio::{sync::watch, time::Instant};
 
 /// Delays a requested renewal, so that a role change can reach all managers first.
@@ -23,6 +26,8 @@ const ROLE_PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 const ROLE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// For renewals because of age. The values are Docker's.
 const AGE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(3600));
+/// The operator's command must take effect within seconds.
+const EXPIRED_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 /// The local manager needs a linearizable read before it signs.
 const LOCAL_MANAGER_TIMEOUT: Duration = Duration::from_secs(15);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -39,6 +44,8 @@ pub struct RenewalRequest {
     pub role: Option<Role>,
     /// The public key of the issuer, as `CertIssuerPublicKey`.
     pub issuer: Option<String>,
+    /// The oldest acceptable epoch. A renewal proves the epoch to former managers, and records the node's key in a restored state.
+    pub epoch: u64,
     /// Each increment forces a renewal.
     pub forced: u64,
 }
@@ -85,6 +92,7 @@ pub struct Renewal {
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// The socket exists only while a manager runs on this host.
     pub local_manager_socket: PathBuf,
+    pub manager_dir: ManagerDir,
     pub request_rx: watch::Receiver<RenewalRequest>,
     pub state: Arc<watch::Sender<RenewalState>>,
 }
@@ -103,6 +111,8 @@ enum RenewError {
     Unusable(String),
     #[error("the new certificate could not be saved: {0}")]
     Save(#[from] StoreError),
+    #[error("could not keep the certificate of the replaced manager: {0}")]
+    SetAside(std::io::Error),
 }
 
 impl RenewError {
@@ -143,11 +153,10 @@ impl ClockReading {
     }
 }
 
-/// Returns when a stored certificate is due for renewal. One that is not valid yet is due immediately: its issuer's clock was ahead, so it
-/// would stay valid for too long.
+/// Returns when a stored certificate is due for renewal. One that is not valid yet is kept: all clocks may be behind, and its
+/// successor would be expired once they are corrected.
 fn stored_certificate_due(certificate: &NodeIdentity, clock: ClockReading, fraction: f64) -> Instant {
-    let due = if clock.wall < certificate.not_before { clock.wall } else { certificate.renew_at(fraction) };
-    clock.at + due.duration_since(clock.wall).unwrap_or_default()
+    clock.at + certificate.renew_at(fraction).duration_since(clock.wall).unwrap_or_default()
 }
 
 /// Returns when a certificate that was just issued is due for renewal. Either the issuer's clock or ours may be wrong, so the time precedes
@@ -187,6 +196,7 @@ impl Renewal {
                 0 if is_requested => ROLE_PROPAGATION_DELAY,
                 0 => Duration::ZERO,
                 _ if self.is_removed() => AGE_BACKOFF.max_delay(),
+                _ if self.is_expired() => retry_delay(failures, &EXPIRED_BACKOFF, rand::random()),
                 _ => retry_delay(failures, if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
             };
             if self.sleep_unless_changed(wait, clock).await {
@@ -194,13 +204,20 @@ impl Renewal {
                 failures = failures.min(1);
                 continue;
             }
+            let previous = self.identity.current();
             match self.renew().await {
                 Ok(role) => {
                     count += 1;
                     forced_done = request.forced;
                     let current = self.identity.current();
                     age_due = new_certificate_due(current.identity(), ClockReading::now(), rand::random());
-                    let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now());
+                    // A manager never signs at an earlier time than that of the previous certificate. That time says nothing about clocks.
+                    let is_evidence =
+                        current.identity().signed_at() != previous.identity().signed_at() || previous.identity().not_before <= clock.wall;
+                    let clock_fault = ClockFault::from_new_certificate(current.identity(), SystemTime::now()).filter(|_| is_evidence);
+                    if current.key().public_key() == previous.key().public_key() {
+                        age_due = Instant::now();
+                    }
                     // An old role or root means that the change has not reached that manager yet.
                     failures = if self.certificate_matches(&request) { 0 } else { failures + 1 };
                     tracing::info!(%role, "the certificate was renewed");
@@ -261,7 +278,9 @@ impl Renewal {
             let info = self.roots.borrow().tls_info_of(self.identity.current().chain());
             info.is_ok_and(|info| info.cert_issuer_public_key == *key)
         };
-        request.role.is_none_or(|role| role == self.role()) && request.issuer.as_ref().is_none_or(is_issuer)
+        self.identity.current().identity().epoch() >= request.epoch
+            && request.role.is_none_or(|role| role == self.role())
+            && request.issuer.as_ref().is_none_or(is_issuer)
     }
 
     fn is_removed(&self) -> bool {
@@ -286,13 +305,6 @@ impl Renewal {
         let csr = key.csr_pem()?;
         let mut managers = self.managers.borrow().clone();
         let mut last_error = RenewError::NoManager;
-        let is_valid = self.identity.current().identity().is_valid_at(SystemTime::now());
-        if !is_valid && self.role() == Role::Manager {
-            match self.renew_locally(&csr).await {
-                Ok(renewed) => return self.install(&renewed, &key),
-                Err(error) => last_error = error,
-            }
-        }
         while !managers.is_empty() {
             let manager = managers.swap_remove(rand::random_range(0..managers.len()));
             let roots = self.roots.borrow().clone();
@@ -306,14 +318,35 @@ impl Renewal {
                 Err(error) => last_error = error,
             }
         }
+        if self.is_expired() {
+            return self.renew_expired().await.map_err(|error| if last_error.clock_fault().is_some() { last_error } else { error });
+        }
         // A manager behind a NAT may not reach its own advertised address.
-        if is_valid && self.role() == Role::Manager && matches!(last_error, RenewError::Call(RpcError::Connect { .. })) {
+        if self.role() == Role::Manager && matches!(last_error, RenewError::Call(RpcError::Connect { .. })) {
             match self.renew_locally(&csr).await {
                 Ok(renewed) => return self.install(&renewed, &key),
                 Err(error) => tracing::debug!(%error, "the local manager did not renew the certificate"),
             }
         }
         Err(last_error)
+    }
+
+    /// Requests a certificate for the current key from each manager, and then from the local one.
+    async fn renew_expired(&self) -> Result<Role, RenewError> {
+        let current = self.identity.current();
+        let node_id = NodeId::parse(&current.identity().node_id).map_err(|error| RenewError::Unusable(error.to_string()))?;
+        let request = RenewExpiredRequest { node_id, csr: current.key().csr_pem()? };
+        let managers = self.managers.borrow().clone();
+        let roots = self.roots.borrow().clone();
+        let mut result = Err(RenewError::NoManager);
+        for manager in managers {
+            let renewed = manager_requests::renew_expired(&manager.addr, &roots, &request).await;
+            result = renewed.map_err(RenewError::from).and_then(|renewed| self.install(&renewed, current.key()));
+            if result.is_ok() {
+                return result;
+            }
+        }
+        if self.role() == Role::Manager { self.install(&self.renew_locally(&request.csr).await?, current.key()) } else { result }
     }
 
     /// Uses the private socket, which needs no valid certificate.
@@ -337,6 +370,12 @@ impl Renewal {
         let (old, new) = (self.identity.current(), credentials.identity().clone());
         if old.identity().node_id != new.node_id || old.identity().cluster_id != new.cluster_id {
             return Err(unusable("it is for another node".to_owned()));
+        }
+        if new.epoch() < old.identity().epoch().max(self.manager_dir.epoch().unwrap_or(0)) {
+            return Err(unusable("it is from a swarm that a newer one has replaced".to_owned()));
+        }
+        if self.manager_dir.is_older_than(new.epoch()) {
+            self.manager_dir.stage_identity().map_err(RenewError::SetAside)?;
         }
         if roots.pem() != self.roots.borrow().pem() {
             self.certificates.save_roots(&roots)?;
@@ -377,7 +416,7 @@ mod tests {
         let due = |wall: SystemTime| stored_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
         assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
         assert_eq!(due(issued + 10 * day), 35 * day, "right again");
-        assert_eq!(due(issued - day), Duration::ZERO, "issued by a clock that was ahead, or this one is behind");
+        assert_eq!(due(issued - 120 * day), 165 * day, "issued by a clock that was ahead, or this one is behind");
         let due = |wall: SystemTime| new_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
         assert_eq!(due(issued), 45 * day);
         assert_eq!(due(issued + 60 * day), 24 * day, "issued by a clock that is behind, or this one is ahead");

@@ -1,6 +1,7 @@
 //! Opens the bidirectional frame stream of a session.
 
 use super::machine::SessionEnd;
+use crate::manager_dir::ManagerDir;
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
@@ -14,6 +15,7 @@ use std::{convert::Infallible, sync::Arc};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{ErrorCode, headers, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
+use swarm_types::RemoteManager;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -36,6 +38,22 @@ pub struct SessionStream {
 pub struct TlsDialer {
     pub identity: Arc<LiveIdentity>,
     pub roots: watch::Receiver<RootBundle>,
+    /// `None` if no manager can run on this host.
+    pub epoch_guard: Option<EpochGuard>,
+}
+
+/// Keeps a host with a manager's state out of a newer epoch that only a hint or a fallback address leads to. That epoch may come from an
+/// old backup.
+pub struct EpochGuard {
+    pub(crate) manager_dir: ManagerDir,
+    /// Includes the address that the operator gave to `swarm reconnect`.
+    pub(crate) managers: watch::Receiver<Vec<RemoteManager>>,
+}
+
+impl EpochGuard {
+    fn permits(&self, addr: &str, epoch: u64) -> bool {
+        self.managers.borrow().iter().any(|known| known.addr == addr) || !self.manager_dir.is_older_than(epoch)
+    }
 }
 
 impl Dialer for TlsDialer {
@@ -48,6 +66,12 @@ impl Dialer for TlsDialer {
                 SessionEnd::TryAnotherManager(reason) => SessionEnd::Unreachable(reason),
                 other => other,
             })?;
+            let epoch = connection.peer_identity().map_or(0, |manager| manager.epoch());
+            if self.epoch_guard.as_ref().is_some_and(|guard| !guard.permits(addr, epoch)) {
+                return Err(SessionEnd::TryAnotherManager(format!(
+                    "the swarm at {addr} was restored or forced without this host's manager; to join it, run `swarm reconnect {addr}`"
+                )));
+            }
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
             let frames = ReceiverStream::new(queue).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));

@@ -1,7 +1,7 @@
 //! Receives [`ManagerHint`] datagrams, through which a node finds a cluster whose managers all have new addresses.
 //!
 //! A hint reaches the session only if TLS verifies its manager, so a forged hint cannot disturb the session. The known managers must also
-//! have failed, so a restored copy of a live cluster cannot take its nodes.
+//! have failed, so a restored copy of a live cluster cannot take its nodes. [`super::EpochGuard`] protects the hosts of managers.
 
 use super::SessionState;
 use crate::identity::manager_requests;

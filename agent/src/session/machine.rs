@@ -43,7 +43,8 @@ pub enum Effect {
     Send(FromAgent),
     /// The manager accepted the session, with this heartbeat period. All statuses must be reported again.
     Accepted(Duration),
-    ManagerClock(Timestamp),
+    /// `None` if the manager's clock is known to be wrong.
+    ManagerClock(Option<Timestamp>),
     HeartbeatPeriod(Duration),
     /// Passes an assignment to the worker.
     Assign(Box<Assignment>),
@@ -175,7 +176,7 @@ impl SessionMachine {
             Event::Received(FromManager::Welcome { session_id: _, heartbeat_period, clock }) => {
                 self.phase = Phase::Open;
                 let accepted = [Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
-                accepted.into_iter().chain(clock.map(Effect::ManagerClock)).collect()
+                accepted.into_iter().chain(clock.map(|time| Effect::ManagerClock(Some(time)))).collect()
             }
             Event::Received(_) => {
                 self.end(SessionEnd::TryAnotherManager("the manager sent a message before it accepted the session".to_owned()))
@@ -209,6 +210,7 @@ impl SessionMachine {
                 vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]
             }
             FromManager::HeartbeatPeriod(nanos) => vec![Effect::HeartbeatPeriod(period(nanos))],
+            FromManager::Clock(time) => vec![Effect::ManagerClock(time)],
             FromManager::Welcome { .. } => self.end(SessionEnd::TryAnotherManager("the manager accepted the session twice".to_owned())),
             FromManager::Close(reason) => self.end(closed(reason)),
         }

@@ -14,7 +14,7 @@ pub mod manager_selection;
 mod run;
 mod tasks;
 
-pub use dial::{Dialer, SessionStream, TlsDialer};
+pub use dial::{Dialer, EpochGuard, SessionStream, TlsDialer};
 pub(crate) use hints::HintListener;
 pub use run::{ImageServer, NetworkInspector, Session, SessionState};
 pub use tasks::TaskWorker;

@@ -106,7 +106,7 @@ pub struct Session<T> {
     pub stop: CancellationToken,
 }
 
-/// The manager's clock at the start of the session.
+/// The last time that the manager sent.
 struct ManagerClock {
     time: SystemTime,
     at: Instant,
@@ -290,7 +290,7 @@ impl<T: TaskWorker> Session<T> {
         let mut problems = Vec::new();
         let mut manager_clock = None;
         loop {
-            if self.clock_fault_changed(manager_clock.as_ref()) {
+            if machine.is_open() && self.clock_fault_changed(manager_clock.as_ref()) {
                 for effect in machine.step(Event::Problems(self.with_clock_fault(&problems))) {
                     if let Err(end) = self.perform(effect, &stream.transport.outgoing).await {
                         return end;
@@ -332,7 +332,7 @@ impl<T: TaskWorker> Session<T> {
                         heartbeat_at = next_heartbeat(period);
                         self.on_accepted(addr).await;
                     }
-                    Effect::ManagerClock(time) => manager_clock = Some(ManagerClock::new(time)),
+                    Effect::ManagerClock(time) => manager_clock = time.map(ManagerClock::new),
                     Effect::HeartbeatPeriod(new_period) => {
                         period = new_period;
                         heartbeat_at = heartbeat_at.min(next_heartbeat(period));
@@ -355,8 +355,7 @@ impl<T: TaskWorker> Session<T> {
 
     /// Compares this host's clock with the manager's. Returns whether it has become wrong or correct since the last call.
     fn clock_fault_changed(&self, manager: Option<&ManagerClock>) -> bool {
-        let Some(manager) = manager else { return false };
-        let fault = manager.fault_of(SystemTime::now(), Instant::now());
+        let fault = manager.and_then(|manager| manager.fault_of(SystemTime::now(), Instant::now()));
         self.state.send_if_modified(|state| {
             let is_changed = state.clock_fault.is_some() != fault.is_some();
             if is_changed {

@@ -293,7 +293,8 @@ async fn errors_without_a_manager_match_docker() {
         "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
     let worker = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
     let preparing = "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.";
-    let expired = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
+    let expired =
+        "Swarm certificates have expired. To replace them, run `swarm ca --renew-expired` on a manager, or leave the swarm and join again.";
     let clock_fault = swarm_pki::ClockFault::not_yet_valid(std::time::SystemTime::UNIX_EPOCH, std::time::SystemTime::now());
     let node_id = Some(NodeId::from_random([1; 16]));
     let active = NodeView { state: LocalNodeState::Active, node_id, ..NodeView::default() };

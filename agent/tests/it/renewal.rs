@@ -57,6 +57,7 @@ impl Fixture {
             roots: Arc::new(watch::channel(cluster.shared.ca.roots().clone()).0),
             managers: watch::channel(vec![cluster.remote()]).1,
             local_manager_socket: dir.path().join("manager.sock"),
+            manager_dir: swarm_agent::manager_dir::ManagerDir::new(dir.path()),
             request_rx: renewal_request_tx.subscribe(),
             state: Arc::new(state),
         };
@@ -152,19 +153,10 @@ async fn a_renewal_that_is_forced_before_the_loop_runs_is_done() {
 async fn a_manager_renews_an_expired_certificate_locally() {
     let cluster = FakeCluster::start().await;
     let fixture = Fixture::of(&cluster, Role::Manager, 100 * DAY);
-    fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { role: swarm_types::Role::Manager, .. })).await;
+    let old = fixture.identity.current();
+    fixture.until_state("a renewal, and then a new key", |state| matches!(state, RenewalState::Renewed { count: 2, .. })).await;
+    assert_ne!(fixture.identity.current().key().public_key(), old.key().public_key());
     assert!(fixture.identity.current().identity().not_after > SystemTime::now() + 80 * DAY);
-}
-
-/// A manager whose clock was ahead issued the certificate, which would stay valid for too long.
-#[tokio::test]
-async fn a_certificate_that_begins_in_the_future_is_replaced() {
-    let cluster = FakeCluster::start().await;
-    for role in [Role::Worker, Role::Manager] {
-        let fixture = Fixture::issued(&cluster, role, SystemTime::now() + 365 * DAY);
-        fixture.until_state("a renewal", |state| matches!(state, RenewalState::Renewed { clock_fault: None, .. })).await;
-        assert!(fixture.identity.current().identity().is_valid_at(SystemTime::now()), "{role}");
-    }
 }
 
 /// By this host's clock, each new certificate is already due for renewal.

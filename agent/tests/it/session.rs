@@ -103,6 +103,7 @@ impl Fixture {
             stream_calls_tx: None,
             image_server: None,
             dialer: Arc::new(TlsDialer {
+                epoch_guard: None,
                 identity: Arc::new(LiveIdentity::new(credentials)),
                 roots: watch::channel(cluster.shared.ca.roots().clone()).1,
             }),

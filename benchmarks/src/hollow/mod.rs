@@ -158,7 +158,7 @@ impl Node {
         let (description, description_seen) = watch::channel(Some(description));
         let state = Arc::new(watch::Sender::new(SessionState::default()));
         let stop = CancellationToken::new();
-        let dialer = Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen });
+        let dialer = Arc::new(TlsDialer { identity: Arc::new(LiveIdentity::new(credentials)), roots: roots_seen, epoch_guard: None });
         let node = Self {
             hostname,
             dialer: Arc::clone(&dialer),

@@ -1,4 +1,4 @@
-//! `ca`: prints and rotates the cluster's root certificate.
+//! `ca`: prints and rotates the cluster's root certificate, and permits the renewal of expired certificates.
 
 use super::{external_ca::external_ca, stored_spec::stored_spec};
 use crate::cli::Cli;
@@ -33,6 +33,9 @@ pub(crate) struct CaArgs {
     /// Suppress progress output
     #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     quiet: Option<bool>,
+    /// Let the nodes renew certificates that expired while they were switched off, for one hour
+    #[arg(long, conflicts_with_all = ["ca_cert", "ca_key", "cert_expiry", "external_ca", "rotate"])]
+    renew_expired: bool,
     /// Rotate the swarm CA - if no certificate or key are provided, new ones will be generated
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     rotate: Option<bool>,
@@ -47,6 +50,10 @@ fn pem_file(path: &str) -> Result<String, String> {
 
 pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+    if args.renew_expired {
+        cli.api.post_empty("/swarm/renew-expired", None::<&()>).await?;
+        return print_line("This manager renews the expired certificates of the swarm's nodes for one hour. They return by themselves.");
+    }
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if !args.rotate.unwrap_or_default() {
         let given = [

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::crypto::{RandomError, random_bytes};
 use crate::identity::{NODE_BACKDATE, NodeSubject, ROOT_NAME, node_names};
-use crate::key::{into_zeroizing, parse_root_key};
+use crate::key::{into_zeroizing, key_digest, parse_root_key};
 use crate::roots::{RootBundle, RootsError};
 use crate::x509;
 
@@ -233,6 +233,11 @@ fn check_name(name: &str) -> Result<(), SignError> {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
         && !name.to_ascii_lowercase().starts_with("swarm-");
     if is_valid { Ok(()) } else { Err(SignError::Name { name: name.to_owned() }) }
+}
+
+/// Verifies the signature of a CSR, and returns the [digest](crate::NodeKey::digest) of its key.
+pub fn csr_key_digest(csr_pem: &str) -> Result<String, SignError> {
+    Ok(key_digest(&verified_csr_key(csr_pem)?.subject_public_key_info()))
 }
 
 /// Verifies the signature of a CSR and returns its public key.

@@ -77,8 +77,8 @@ impl ClockFault {
         if day(time) == day(self.now) { minute(time) } else { day(time) }
     }
 
-    /// Recognizes a wrong clock in a connection error. A running manager renews its certificate in time, so only a wrong clock sees it as
-    /// expired.
+    /// Recognizes a wrong clock in a connection error. A running manager renews its certificate in time, so it has expired only by a
+    /// wrong clock, or after the whole swarm was switched off.
     pub fn from_connection_error(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut next = Some(error);
         while let Some(error) = next {
@@ -102,7 +102,12 @@ impl fmt::Display for ClockFault {
         write!(f, "this host's clock says {}, ", minute(self.now))?;
         match self.evidence {
             Evidence::NotBefore(begin) => write!(f, "the swarm's certificates begin {}", self.format_time(begin))?,
-            Evidence::NotAfter(end) => write!(f, "the swarm's certificates ended {}", self.format_time(end))?,
+            Evidence::NotAfter(end) => write!(
+                f,
+                "the swarm's certificates ended {}. If the swarm was switched off since then, run `swarm ca --renew-expired` on a manager. \
+                 If not",
+                self.format_time(end)
+            )?,
             Evidence::Managers(time) => write!(f, "the clocks of the swarm's managers say {}", minute(time))?,
             Evidence::FirstSwarm(time) => write!(f, "no swarm is older than {}", day(time))?,
         }

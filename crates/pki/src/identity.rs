@@ -144,6 +144,11 @@ impl NodeIdentity {
         peer_identity(&chain)
     }
 
+    /// Returns the epoch of the cluster that issued the certificate.
+    pub fn epoch(&self) -> u64 {
+        self.issued_from.map_or(0, |from| from.epoch)
+    }
+
     pub fn is_valid_at(&self, now: SystemTime) -> bool {
         self.not_before <= now && now <= self.not_after
     }

@@ -5,6 +5,7 @@ use std::fmt;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use sha2::{Digest as _, Sha256};
 use yasna::models::ObjectIdentifier;
 use zeroize::Zeroizing;
 
@@ -56,6 +57,11 @@ impl NodeKey {
         &self.public_key
     }
 
+    /// Returns the SHA-256 of [`Self::public_key`] in hexadecimal.
+    pub fn digest(&self) -> String {
+        key_digest(&self.public_key)
+    }
+
     /// Returns a PKCS#10 request for this key as PEM. The subject is empty, because the CA assigns the node's identity.
     pub fn csr_pem(&self) -> Result<String, KeyError> {
         let mut params = CertificateParams::default();
@@ -85,6 +91,10 @@ impl fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("NodeKey(<secret>)")
     }
+}
+
+pub(crate) fn key_digest(public_key: &[u8]) -> String {
+    Sha256::digest(public_key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses the first private key in `text`: PKCS#8, SEC1 (`BEGIN EC PRIVATE KEY`) or PKCS#1 (`BEGIN RSA PRIVATE KEY`).

@@ -39,7 +39,7 @@ mod tls;
 
 pub use authorization::{Peer, Permission, PermissionDenied, RoleInState, permits};
 pub use base36::{id25, is_id25};
-pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, node_validity};
+pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, csr_key_digest, node_validity};
 pub use clock::ClockFault;
 pub use credentials::{Credentials, CredentialsError};
 pub use cross_signing::{CrossSignError, check_successor};

@@ -2,13 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
-use swarm_types::{ClusterId, InitRequest, NodeId, RemoteManager, Swarm};
+use swarm_types::{ClusterId, Finding, InitRequest, NodeId, RemoteManager, Swarm};
 
 /// The exit code of a manager that was removed from the Raft membership, or may not join it.
 pub const EXIT_NOT_MEMBER: u8 = 3;
 
 /// The agent creates this file in the manager's state directory. The manager then forces a new cluster at its next start.
 pub const FORCE_NEW_CLUSTER_MARKER: &str = "force-new-cluster";
+
+/// The manager keeps the epoch of its state in this file of its state directory, as a JSON number. The agent can read it while the manager
+/// is locked or stopped.
+pub const EPOCH_FILE: &str = "epoch";
 
 /// The JSON file that the agent passes to the first manager with `--init`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,6 +92,9 @@ pub struct ManagerStatus {
     pub remote_managers: Vec<RemoteManager>,
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Problems with managers of other epochs.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Set if the clocks of the other managers contradict this host's clock.
     pub clock_fault: Option<String>,
     /// Names the key that must wrap the node's private key on disk; `None` without autolock.

@@ -10,6 +10,8 @@ pub const CA_ROOT: &str = "/ca/root";
 pub const CA_ISSUE: &str = "/ca/issue";
 /// `RenewRequest` → `RenewResponse`.
 pub const CA_RENEW: &str = "/ca/renew";
+/// `RenewExpiredRequest` → `RenewResponse`. The caller presents no certificate.
+pub const CA_RENEW_EXPIRED: &str = "/ca/renew-expired";
 
 // Agent to manager. Bodies are MessagePack.
 
@@ -38,8 +40,10 @@ pub const NETWORKS_DETACH: &str = "/networks/detach";
 
 // Manager to manager. Bodies are MessagePack.
 
-/// `Timestamp` → `()`: the leader records that a certificate is valid until then.
-pub const CA_RECORD_EXPIRY: &str = "/ca/record-expiry";
+/// `CertificateRecord` → `()`: the leader records a renewed certificate.
+pub const CA_RECORD: &str = "/ca/record";
+/// The caller's address → `bool`: whether the receiver has an older epoch than the caller's certificate, and is now superseded.
+pub const EPOCH_ANNOUNCE: &str = "/epoch/announce";
 /// `LeaderMessage` → `LeaderResponse`.
 pub const DISPATCH_LEADER_MESSAGE: &str = "/dispatch/leader-message";
 /// `()` → `bool`: whether the receiver knows a leader.

@@ -23,7 +23,7 @@ pub fn is_compatible_protocol(version: u32) -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "WireGeneration", into = "WireGeneration")]
 pub struct Generation {
-    /// The Unix time of the last `--force-new-cluster` in seconds, or zero.
+    /// The Unix time of the last `--force-new-cluster` or restore in microseconds, or zero.
     pub epoch: u64,
     pub index: u64,
 }
@@ -146,6 +146,9 @@ pub enum FromManager {
         run_checks: bool,
     },
     HeartbeatPeriod(Nanos),
+    /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong clock, because the manager's own clock
+    /// may have been corrected since.
+    Clock(Option<Timestamp>),
     /// Repeated until the node connects. The agent ignores duplicates.
     ReadLogs(crate::LogSubscription),
     /// Repeated until the node connects. The manager accepts only the first connection.

@@ -18,7 +18,8 @@ use std::{io, time::Duration};
 use swarm_manager::raft::TypeConfig;
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{
-    ClosedSession, FromAgent, Generation, Hello, LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode, paths,
+    CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, encode,
+    paths,
 };
 use swarm_types::{NodeDescription, SessionId, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::mpsc;
@@ -64,7 +65,10 @@ impl Intruder {
                 let request = RaftJoinRequest { node_id: node_id(HOST_INDEX), raft_id, addr: addr(HOST_INDEX) };
                 self.post(to, paths::RAFT_JOIN, &request).await;
             }
-            6 => self.post(to, paths::CA_RECORD_EXPIRY, &Timestamp::from_nanos(i64::MAX)).await,
+            6 => {
+                let record = CertificateRecord { node_id: victim, key_digest: FORGED.to_owned(), until: Timestamp::from_nanos(i64::MAX) };
+                self.post(to, paths::CA_RECORD, &record).await;
+            }
             7 => {
                 let closed = vec![ClosedSession { node_id: victim, session_id: SessionId::from_random(rand::random()), announced: false }];
                 self.post(to, paths::DISPATCH_LEADER_MESSAGE, &LeaderMessage::Digest { connected: vec![], closed }).await;

@@ -103,7 +103,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     ));
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
-        ca: ca::Authority { store: store.clone(), peers: Arc::clone(&peers), raft_id: setup.raft_id },
+        ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
         dispatcher,
         logs,
         streams: swarm_manager::node_streams::NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, Default::default()),

@@ -4,8 +4,8 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
-    ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, Role, ServiceId,
-    ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+    ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, RemoteManager, Role,
+    ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
 use thin_vec::ThinVec;
 
@@ -32,16 +32,29 @@ pub struct Cluster {
     /// The replaced root CAs, newest last.
     #[serde(default)]
     pub former_roots: Vec<FormerRoot>,
-    /// The Unix time in seconds of the last `--force-new-cluster`, or zero. Nodes may hold log indexes of an earlier epoch that exceed the
-    /// current log.
+    /// The Unix time in microseconds of the last `--force-new-cluster` or restore, or zero. Nodes may hold log indexes of an earlier epoch
+    /// that exceed the current log.
     #[serde(default)]
     pub epoch: u64,
+    /// The managers of earlier epochs, newest last. They may return with their disks at any time, even after their nodes were removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_managers: Vec<RemoteManager>,
+    /// Set once a manager has proved a newer epoch. The cluster then accepts no writes of clients and plans nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded_by: Option<Successor>,
     /// The time of the last `swarm restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<Timestamp>,
     /// The time at which a client last reported a saved backup. Only the metrics use it, so an older manager may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Timestamp>,
+}
+
+/// A manager of a newer epoch of the same cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    pub epoch: u64,
+    pub manager: RemoteManager,
 }
 
 /// The key that protects the managers' data keys at rest. It leaves the managers only at an operator's request.
@@ -93,6 +106,8 @@ impl Cluster {
             root_rotation: None,
             former_roots: Vec::new(),
             epoch: 0,
+            former_managers: Vec::new(),
+            superseded_by: None,
             restored_at: None,
             backed_up_at: None,
         }
@@ -119,6 +134,9 @@ pub struct Node {
     /// The expiry of the node's first certificate. It determines how long the node stays listed after its removal.
     #[serde(default)]
     pub certificate_until: Timestamp,
+    /// The SHA-256 of the public key in the node's newest certificate, in hexadecimal. Only this key can renew an expired certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_digest: Option<String>,
     /// The time of the last change of `api.status.state`. The orphan and join timeouts count from here.
     #[serde(default)]
     pub state_since: Timestamp,

@@ -1,7 +1,10 @@
 //! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
 use super::ApiError;
-use crate::store::{ProposeError, ReadError, Store};
+use crate::{
+    epochs,
+    store::{ProposeError, ReadError, Store},
+};
 use std::sync::Arc;
 use swarm_state::{Batch, Change, Cluster, Guard, State};
 use swarm_types::Actor;
@@ -30,7 +33,7 @@ impl<T> WritePlan<T> {
 /// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed leader that has not noticed yet may
 /// lack the requested object.
 pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) -> Result<WritePlan<T>, ApiError>) -> Result<T, ApiError> {
-    let mut plan_write = |state: &State| require_cluster(state).and_then(|_| plan_write(state));
+    let mut plan_write = |state: &State| require_writable(state).and_then(|()| plan_write(state));
     let mut state = store.state();
     for _ in 0..ATTEMPTS_MAX {
         let plan = match plan_write(&state) {
@@ -55,6 +58,11 @@ pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) 
         }
     }
     Err(ApiError::OutOfSequence)
+}
+
+fn require_writable(state: &State) -> Result<(), ApiError> {
+    require_cluster(state)?;
+    epochs::superseded(state).map_or(Ok(()), |finding| Err(ApiError::Superseded(epochs::describe(&finding))))
 }
 
 /// Returns a state that includes every acknowledged write.

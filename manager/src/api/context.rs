@@ -1,6 +1,11 @@
 //! Holds the dependencies that all API handlers share.
 
-use crate::{ca::ExternalCaClient, events::EventLog, logs::Logs, store::Store};
+use crate::{
+    ca::{ExternalCaClient, RenewalWindow},
+    events::EventLog,
+    logs::Logs,
+    store::Store,
+};
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
@@ -50,6 +55,7 @@ pub struct Context {
     pub(super) events: EventLog,
     pub(super) logs: Logs,
     pub(super) external: ExternalCaClient,
+    pub(super) renewal_window: RenewalWindow,
     pub(super) clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
 }
 
@@ -57,7 +63,18 @@ impl Context {
     #[must_use]
     pub fn new(store: Store, forward: Arc<dyn Forwarder>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
         let (ports_lock, networks_lock, external) = (Arc::default(), Arc::default(), ExternalCaClient::default());
-        Self { store, forward, node_id, ports_lock, networks_lock, events, logs, external, clock_fault: Arc::new(|| None) }
+        Self {
+            store,
+            forward,
+            node_id,
+            ports_lock,
+            networks_lock,
+            events,
+            logs,
+            external,
+            renewal_window: RenewalWindow::default(),
+            clock_fault: Arc::new(|| None),
+        }
     }
 
     /// Sets the clock check. Without a leader, clients receive its finding instead of the "no leader" error.
@@ -69,6 +86,11 @@ impl Context {
     #[must_use]
     pub fn with_external_ca(self, external: ExternalCaClient) -> Self {
         Self { external, ..self }
+    }
+
+    #[must_use]
+    pub fn with_renewal_window(self, renewal_window: RenewalWindow) -> Self {
+        Self { renewal_window, ..self }
     }
 
     pub(super) fn now() -> Timestamp {

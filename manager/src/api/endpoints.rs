@@ -17,6 +17,7 @@ const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/networks/diagnose", Managers, FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
     endpoint("GET", "/swarm/doctor", Managers, LeaderFanOutRead(|c, _, s| doctor::check_cluster(c, s).boxed())),
     endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
+    endpoint("POST", "/swarm/renew-expired", LocalSocket, Stream(swarm::renew_expired)),
     endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),
     endpoint("POST", "/swarm/backup/saved", Managers, Write(|c, _| backup::record_saved(c).boxed())),
     endpoint("GET", "/events", Managers, Stream(events::stream)),

@@ -177,6 +177,9 @@ pub enum ApiError {
     /// This manager has no leader because its clock is wrong.
     #[error("{0}")]
     Clock(ClockFault),
+    /// A newer epoch of the cluster exists.
+    #[error("{0}")]
+    Superseded(String),
     /// The leader lost its quorum or leadership during a write, which may still commit.
     #[error("{} It is not known whether this change was stored; it may still be", NO_LEADER)]
     Unconfirmed,
@@ -265,6 +268,7 @@ impl ApiError {
             | Self::RemoveReady(_)
             | Self::DemoteLast
             | Self::DemoteQuorum
+            | Self::Superseded(_)
             | Self::PromoteClock(..) => WireFormat::Rpc(FailedPrecondition),
             // The shared "no leader" message already has the prefix.
             Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => WireFormat::Plain(StatusCode::INTERNAL_SERVER_ERROR),

@@ -33,6 +33,12 @@ pub(super) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
     Ok(empty(StatusCode::OK))
 }
 
+/// Lets nodes renew their expired certificates through this manager for an hour.
+pub(super) fn renew_expired(context: &Context, _: &ApiRequest) -> ApiResult {
+    context.renewal_window.open();
+    Ok(empty(StatusCode::OK))
+}
+
 /// Returns the cluster's part of `/info`: the node count, the manager count, and the cluster object without join tokens.
 #[must_use]
 pub fn cluster_info(state: &State, peers: &[Peer]) -> (u64, u64, Option<Swarm>) {

@@ -1,7 +1,10 @@
 //! Admits a joining node: checks its token, signs its certificate and stores its node object.
 
-use super::{Authority, issue_certificate, signing::no_cluster};
-use crate::{server::CallError, store::ProposeError};
+use super::{
+    Authority, issue_certificate,
+    signing::{no_cluster, requested_key},
+};
+use crate::{epochs, server::CallError, store::ProposeError};
 use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;
@@ -20,6 +23,8 @@ pub enum AdmitError {
     Sign(CallError),
     #[error("there is no cluster yet")]
     NoCluster,
+    #[error("{0}")]
+    Superseded(String),
     #[error("could not record the node")]
     Record(#[from] ProposeError),
 }
@@ -30,13 +35,17 @@ pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -
     let state = store.state();
     let cluster = state.cluster().ok_or(AdmitError::NoCluster)?;
     let role = role_for_token(&request.token, cluster.api.join_tokens.as_ref().ok_or(AdmitError::NoCluster)?)?;
+    if let Some(finding) = epochs::superseded(&state) {
+        return Err(AdmitError::Superseded(epochs::describe(&finding)));
+    }
     authority.check_clock().await.map_err(AdmitError::Sign)?;
     let (node_id, signed_at) = (NodeId::from_random(rand::random()), SystemTime::now());
     let now = Timestamp::from_system(signed_at);
     let certificate = issue_certificate(peers, &state, &request.csr, node_id, role, signed_at).await.map_err(AdmitError::Sign)?;
     let mut node = new_node(node_id, role, request.availability, now);
     node.api.status.addr = from.to_string();
-    node.certificate_until = super::certificate_expiry::expiry_of(&certificate, &state, now);
+    node.certificate_until = super::certificate_records::expiry_of(&certificate, &state, now);
+    node.key_digest = Some(requested_key(&request.csr).map_err(AdmitError::Sign)?);
     let change = Change::create(Object::Node(Arc::new(node)));
     store.propose(Batch { by: Actor::Operator, guards: vec![], changes: vec![change] }).await?;
     let managers = state.managers().filter_map(|n| n.manager_addr.clone().map(|addr| RemoteManager { node_id: n.id(), addr })).collect();
@@ -77,6 +86,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         manager_addr: None,
         raft_id: None,
         certificate_until: Timestamp::default(),
+        key_digest: None,
         state_since: now,
         spec_version: Version::default(),
         data_path_index: 0,
@@ -88,7 +98,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
 impl From<AdmitError> for CallError {
     fn from(error: AdmitError) -> Self {
         match error {
-            AdmitError::Token => Self::new(StatusCode::BAD_REQUEST, error.to_string()),
+            AdmitError::Token | AdmitError::Superseded(_) => Self::new(StatusCode::BAD_REQUEST, error.to_string()),
             AdmitError::Sign(error) => error,
             AdmitError::NoCluster => no_cluster(),
             AdmitError::Record(ProposeError::NotLeader(leader)) => Self {

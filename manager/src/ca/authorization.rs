@@ -36,7 +36,7 @@ fn recorded_role(state: &State, node_id: NodeId, issued_from: Option<StateIndex>
         return RoleInState::Removed;
     }
     let now = state_index(state);
-    let is_long_past = |from: StateIndex| from.epoch < now.epoch || from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX) < now.index;
+    let is_long_past = |from: StateIndex| StateIndex { index: from.index.saturating_add(ENTRIES_UNTIL_RECORDED_MAX), ..from } < now;
     match state.node(node_id) {
         Some(node) if node.role == Role::Worker && issued_from <= Some(now) => RoleInState::Worker,
         // The node was removed, and its entry in `removed_nodes` has expired.

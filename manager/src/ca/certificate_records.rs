@@ -1,10 +1,9 @@
-//! Tracks when the last issued certificate expires. A removed node stays on the deny list until then.
+//! Records each renewed certificate in the state, before the node receives it.
 //!
-//! Any manager renews certificates, and a thousand nodes may renew at once. The state therefore holds a single upper bound,
-//! `Cluster::certificates_until`. A manager has the bound raised before it returns a certificate that expires later. The new bound includes
-//! a margin, so that the following renewals need no write.
+//! The node's object gets the digest of the new key. `Cluster::certificates_until` bounds the expiry of all certificates, and a removed
+//! node stays on the deny list until then. The bound includes a margin, so that a thousand concurrent renewals do not conflict over it.
 
-use super::{AdmitError, Authority, signing::no_cluster};
+use super::{AdmitError, Authority, routes::require_node, signing::no_cluster};
 use crate::{
     server::{CallError, Msgpack},
     store::{Leadership, ProposeError, Store},
@@ -13,24 +12,24 @@ use axum::extract::State as AxumState;
 use http::StatusCode;
 use std::{sync::Arc, time::SystemTime};
 use swarm_pki::NodeIdentity;
-use swarm_protocol::{NO_LEADER, paths};
-use swarm_state::{Batch, Change, Cluster, Object, State};
+use swarm_protocol::{CertificateRecord, NO_LEADER, paths};
+use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{Actor, Timestamp};
 
-/// The renewal fails after this many conflicts with other cluster updates.
+/// The renewal fails after this many conflicts with other updates of the node or the cluster.
 const ATTEMPTS_MAX: usize = 10;
 /// The margin is the certificate's lifetime divided by this.
 const MARGIN_DIVISOR: u32 = 4;
 
-/// Raises the bound for a follower that is about to return a certificate that expires at `until`.
+/// Stores the record of a certificate that a follower is about to return.
 ///
 /// # Errors
-/// 421 when this manager is not the leader; 503 when the bound cannot be stored.
-pub async fn record_expiry(
+/// 403 for a removed node; 421 when this manager is not the leader; 503 when the record cannot be stored.
+pub async fn record(
     AxumState(authority): AxumState<Authority>,
-    Msgpack(until): Msgpack<Timestamp>,
+    Msgpack(record): Msgpack<CertificateRecord>,
 ) -> Result<Msgpack<()>, CallError> {
-    commit_expiry_bound(&authority.store, until).await.map(Msgpack)
+    commit_record(&authority.store, &record).await.map(Msgpack)
 }
 
 /// Reads the expiry from the certificate, because an external CA chooses its own validity period.
@@ -40,13 +39,13 @@ pub(super) fn expiry_of(certificate: &str, state: &State, now: Timestamp) -> Tim
 }
 
 impl Authority {
-    /// Has the leader raise the bound to at least `until`.
-    pub(super) async fn extend_expiry_bound(&self, until: Timestamp) -> Result<(), CallError> {
+    /// Has the leader store the record. Fails if the node was removed meanwhile.
+    pub(super) async fn record_certificate(&self, record: &CertificateRecord) -> Result<(), CallError> {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
-            Leadership::Local { .. } => commit_expiry_bound(&self.store, until).await,
+            Leadership::Local { .. } => commit_record(&self.store, record).await,
             Leadership::Other(leader) => {
-                let result = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD_EXPIRY, &until).await;
+                let result = self.peers.call::<_, ()>(&leader.addr, paths::CA_RECORD, record).await;
                 result.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))
             }
             Leadership::None => Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)),
@@ -54,25 +53,24 @@ impl Authority {
     }
 }
 
-async fn commit_expiry_bound(store: &Store, until: Timestamp) -> Result<(), CallError> {
+async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), CallError> {
     let now = Timestamp::from_system(SystemTime::now());
     for _ in 0..ATTEMPTS_MAX {
         let state = store.state();
         let cluster = state.cluster().ok_or_else(no_cluster)?;
-        if until <= cluster.certificates_until {
-            return Ok(());
+        let node = Node { key_digest: Some(record.key_digest.clone()), ..Node::clone(require_node(&state, record.node_id.as_str())?) };
+        let mut changes = vec![Change::update(Object::Node(Arc::new(node)))];
+        if record.until > cluster.certificates_until {
+            let certificates_until = record.until.after(record.until.since(now) / MARGIN_DIVISOR);
+            changes.push(Change::update(Object::Cluster(Arc::new(Cluster { certificates_until, ..(**cluster).clone() }))));
         }
-        let updated = Cluster { certificates_until: until.after(until.since(now) / MARGIN_DIVISOR), ..(**cluster).clone() };
-        let changes = vec![Change::update(Object::Cluster(Arc::new(updated)))];
         match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
             Ok(_) => return Ok(()),
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "raising the certificate expiry bound conflicted; retrying")
-            }
+            Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "recording a certificate conflicted; retrying"),
             Err(error) => return Err(AdmitError::Record(error).into()),
         }
     }
-    Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "could not record the certificate expiry because of conflicting cluster updates"))
+    Err(CallError::new(StatusCode::SERVICE_UNAVAILABLE, "could not record the certificate because of conflicting updates"))
 }
 
 #[cfg(test)]
@@ -113,14 +111,10 @@ mod tests {
     async fn a_removed_node_is_refused_until_its_renewed_certificate_has_ended() {
         let ca = fixtures::root();
         let (store, _log, leadership) = LocalLog::store(fixtures::state(&fixtures::cluster(&ca), &["", ""]));
-        let leading = Authority {
-            raft_id: 1,
-            store: store.clone(),
-            peers: Arc::new(Peers::with_transport(Arc::new(LeaderTransport(Router::new())))),
-        };
-        let leader = Router::new().route(paths::CA_RECORD_EXPIRY, post(record_expiry)).with_state(leading);
-        let authority =
-            Authority { raft_id: 2, store: store.clone(), peers: Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader)))) };
+        let with_leader = |leader| Arc::new(Peers::with_transport(Arc::new(LeaderTransport(leader))));
+        let leading = Authority::new(store.clone(), with_leader(Router::new()), 1);
+        let leader = Router::new().route(paths::CA_RECORD, post(record)).with_state(leading);
+        let authority = Authority::new(store.clone(), with_leader(leader), 2);
         let [first, second] = [0, 1].map(|n| NodeId::from_random([n; 16]));
         leadership.send_replace(Leadership::Other(RemoteManager { node_id: second, addr: "10.0.0.1:2377".into() }));
 
@@ -132,9 +126,10 @@ mod tests {
             renew(AxumState(authority.clone()), Extension(peer), Json(RenewRequest { csr })).await
         };
         let renewed = request_certificate(first).await.expect("renews").0.certificate;
-        let written = store.state().applied();
+        let cluster_version = || store.state().cluster().expect("exists").api.version;
+        let written = cluster_version();
         drop(request_certificate(second).await.expect("renews"));
-        assert_eq!(store.state().applied(), written, "the margin covers the next renewal");
+        assert_eq!(cluster_version(), written, "the margin covers the next renewal");
 
         // Simulate that the node's first certificate has expired.
         let mut node = (**store.state().node(first).expect("exists")).clone();

@@ -1,12 +1,13 @@
 //! The cluster's certificate authority.
 //!
 //! The root key is part of the replicated state, so any manager can sign (`signing.rs`). Only the leader admits a node, because that stores
-//! a node object (`admit.rs`). A renewal writes only if its certificate outlasts all earlier ones (`certificate_expiry.rs`). The state also
-//! decides what a certificate permits (`authorization.rs`).
+//! a node object (`admit.rs`). The state records the key of each renewal (`certificate_records.rs`), which alone can renew an expired
+//! certificate (`expired.rs`). The state also decides what a certificate permits (`authorization.rs`).
 
 mod admit;
 mod authorization;
-mod certificate_expiry;
+mod certificate_records;
+mod expired;
 pub mod external;
 pub mod rotation;
 mod routes;
@@ -14,7 +15,9 @@ mod signing;
 
 pub use admit::{AdmitError, admit, first_node};
 pub(crate) use authorization::{is_recorded_manager, role_in_state};
-pub use certificate_expiry::record_expiry;
+pub use certificate_records::record;
+pub use expired::{RenewalWindow, renew_expired};
 pub use external::ExternalCaClient;
 pub use routes::{issue, renew, root};
+pub(crate) use signing::issue_with_root_key_first;
 pub use signing::{Authority, issue_certificate, pki_role, sign, validity};

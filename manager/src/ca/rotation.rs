@@ -230,14 +230,14 @@ async fn finish(store: &Store, state: &State) -> Result<(), String> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::ca::{first_node, sign};
     use swarm_types::{Availability, ClusterId, NodeId, Swarm};
 
     const NOW: Timestamp = Timestamp::from_nanos(7);
 
-    pub(in crate::ca) fn cluster(root: &RootCa) -> Cluster {
+    pub(crate) fn cluster(root: &RootCa) -> Cluster {
         let info = root.roots().tls_info();
         let tls_info = TlsInfo {
             trust_root: info.trust_root,
@@ -249,7 +249,7 @@ pub(super) mod tests {
         Cluster::new(api, root.key_pem().to_string())
     }
 
-    pub(in crate::ca) fn root() -> RootCa {
+    pub(crate) fn root() -> RootCa {
         RootCa::create(SystemTime::now()).expect("a root")
     }
 
@@ -258,7 +258,7 @@ pub(super) mod tests {
     }
 
     /// A state of this cluster and one node per issuer.
-    pub(in crate::ca) fn state(cluster: &Cluster, issuers: &[&str]) -> State {
+    pub(crate) fn state(cluster: &Cluster, issuers: &[&str]) -> State {
         let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster.clone())))];
         for (n, issuer) in issuers.iter().enumerate() {
             let id = NodeId::from_random([u8::try_from(n).expect("few"); 16]);

@@ -2,8 +2,8 @@
 
 use super::{
     admit::admit,
-    certificate_expiry,
-    signing::{Authority, issue_certificate, no_cluster},
+    certificate_records,
+    signing::{Authority, issue_certificate, no_cluster, requested_key},
 };
 use crate::{
     server::{CallError, PeerAddr},
@@ -12,8 +12,8 @@ use crate::{
 use axum::{Extension, Json, body::Body, extract::State as AxumState, response::IntoResponse, response::Response};
 use http::{Request, StatusCode, header};
 use std::{sync::Arc, time::SystemTime};
-use swarm_pki::Peer;
-use swarm_protocol::{ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
+use swarm_pki::{NodeIdentity, Peer};
+use swarm_protocol::{CertificateRecord, ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
 use swarm_state::{Node, State};
 use swarm_types::{NodeId, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
@@ -48,10 +48,10 @@ pub async fn renew(
     Json(request): Json<RenewRequest>,
 ) -> Result<Json<RenewResponse>, CallError> {
     let identity = peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))?;
-    authority.renew(&identity.node_id, &request.csr).await.map(Json)
+    authority.renew(identity, &request.csr).await.map(Json)
 }
 
-fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
+pub(super) fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
     let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
     node.ok_or_else(|| {
         let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
@@ -59,26 +59,28 @@ fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, Ca
     })
 }
 
+pub(super) fn renew_response(state: &State, node: &Node, certificate: String) -> Result<RenewResponse, CallError> {
+    Ok(RenewResponse { role: node.role, certificate, root_ca: state.cluster().ok_or_else(no_cluster)?.api.tls_info.trust_root.clone() })
+}
+
 impl Authority {
-    /// Issues a new certificate to an authenticated node. The local agent also calls this through the private socket, when its certificate
-    /// expired while the cluster was off.
-    pub(crate) async fn renew(&self, node_id: &str, csr: &str) -> Result<RenewResponse, CallError> {
+    /// Replaces the `current` certificate of an authenticated node.
+    pub(super) async fn renew(&self, current: &NodeIdentity, csr: &str) -> Result<RenewResponse, CallError> {
         let state = self.linearizable_state().await?;
-        let node = require_node(&state, node_id)?;
-        self.check_clock().await?;
-        let now = SystemTime::now();
-        let certificate = issue_certificate(&self.peers, &state, csr, node.id(), node.role, now).await?;
-        let cluster = state.cluster().ok_or_else(no_cluster)?;
-        let until = certificate_expiry::expiry_of(&certificate, &state, Timestamp::from_system(now));
-        if until > cluster.certificates_until {
-            self.extend_expiry_bound(until).await?;
-            // A node that was removed before the bound was raised would leave the deny list too early.
-            require_node(&self.linearizable_state().await?, node_id)?;
-        }
-        Ok(RenewResponse { role: node.role, certificate, root_ca: cluster.api.tls_info.trust_root.clone() })
+        // All clocks may be behind. A certificate that begins before the current one would then be expired once they are corrected.
+        self.reissue(&state, require_node(&state, &current.node_id)?, csr, SystemTime::now().max(current.signed_at())).await
     }
 
-    async fn linearizable_state(&self) -> Result<State, CallError> {
+    /// Signs and records a certificate for a node of the linearizable `state`.
+    pub(super) async fn reissue(&self, state: &State, node: &Node, csr: &str, signed_at: SystemTime) -> Result<RenewResponse, CallError> {
+        self.check_clock().await?;
+        let certificate = issue_certificate(&self.peers, state, csr, node.id(), node.role, signed_at).await?;
+        let until = certificate_records::expiry_of(&certificate, state, Timestamp::from_system(signed_at));
+        self.record_certificate(&CertificateRecord { node_id: node.id(), key_digest: requested_key(csr)?, until }).await?;
+        renew_response(state, node, certificate)
+    }
+
+    pub(super) async fn linearizable_state(&self) -> Result<State, CallError> {
         self.store.linearizable().await.map_err(|e| CallError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))
     }
 

@@ -1,6 +1,7 @@
 //! Signs node certificates, with the root key in the state or through an external CA.
 
 use super::{
+    RenewalWindow,
     authorization::state_index,
     external::{self, ExternalCaClient},
 };
@@ -20,9 +21,15 @@ pub struct Authority {
     pub store: Store,
     pub peers: Arc<Peers>,
     pub raft_id: u64,
+    pub renewal_window: RenewalWindow,
 }
 
 impl Authority {
+    #[must_use]
+    pub fn new(store: Store, peers: Arc<Peers>, raft_id: u64) -> Self {
+        Self { store, peers, raft_id, renewal_window: RenewalWindow::default() }
+    }
+
     /// Fails if the other managers contradict this manager's clock.
     pub(super) async fn check_clock(&self) -> Result<(), CallError> {
         let checked = check_clock_for_signing(&self.store, &self.peers, self.raft_id, validity(&self.store.state())).await;
@@ -54,6 +61,27 @@ pub async fn issue_certificate(
     let signed = ExternalCaClient::new(Arc::clone(peers)).sign(&external_cas, root, csr, subject).await;
     let chain = signed.map_err(|error| CallError::new(StatusCode::SERVICE_UNAVAILABLE, crate::chain(&error)))?;
     Ok(format!("{}\n{}", chain.trim_end(), cross_signed_chain(cluster, now)))
+}
+
+/// Like [`issue_certificate`], for a manager without a valid certificate. The root key comes first, because an external CA may require a
+/// client certificate.
+pub(crate) async fn issue_with_root_key_first(
+    peers: &Arc<Peers>,
+    state: &State,
+    csr: &str,
+    node_id: NodeId,
+    role: Role,
+) -> Result<String, CallError> {
+    let now = SystemTime::now();
+    match sign(state, csr, node_id, role, now) {
+        Ok(chain) => Ok(chain),
+        Err(_) => issue_certificate(peers, state, csr, node_id, role, now).await,
+    }
+}
+
+/// Returns the digest of the key in a request, or 400.
+pub(super) fn requested_key(csr: &str) -> Result<String, CallError> {
+    swarm_pki::csr_key_digest(csr).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, crate::chain(&error)))
 }
 
 /// Returns the cross-signed certificates to append to a chain: that of a running rotation, and those of earlier rotations while a node may

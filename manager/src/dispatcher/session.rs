@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use swarm_pki::NodeIdentity;
+use swarm_pki::{ClockFault, NodeIdentity};
 use swarm_protocol::{
     Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
     PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
@@ -159,6 +159,9 @@ impl Session {
         let redirect = |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
             let newest = self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;
+            if let Some(reason) = crate::epochs::release_reason(&newest) {
+                return Err(redirect(&reason));
+            }
             let mut states = self.shared.store.watch_state();
             let caught_up = states.wait_for(|state| known_index(state, hello.generation).is_some());
             match tokio::time::timeout(LAST_ENTRIES_TIMEOUT, caught_up).await {
@@ -225,6 +228,7 @@ impl Session {
         let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
         // Only messages from the agent reset the timeout.
         let mut received_at = Instant::now();
+        let mut reports_clock_fault = false;
         loop {
             let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
             tokio::select! {
@@ -235,6 +239,12 @@ impl Session {
                     Ok(Err(end)) => return end,
                     Ok(Ok(message)) => {
                         received_at = Instant::now();
+                        if let FromAgent::Problems(problems) = &message {
+                            reports_clock_fault = problems.iter().any(|problem| ClockFault::find_in(problem).is_some());
+                        }
+                        if reports_clock_fault && let Err(end) = self.send(&FromManager::Clock(self.shared.link.clock())).await {
+                            return end;
+                        }
                         match message {
                             FromAgent::Applied { generation } => {
                                 // A generation of another epoch confirms nothing in this one.

@@ -99,7 +99,7 @@ fn an_interrupted_rebuild_continues_before_the_state_is_opened() {
 }
 
 #[test]
-fn only_the_newest_state_of_a_finished_member_is_kept() {
+fn every_state_of_a_finished_member_is_kept() {
     let dir = tempfile::tempdir().expect("a directory");
     let former = member(dir.path(), &["10.0.0.2:2377"]);
     let config = config(dir.path(), &[]);
@@ -116,7 +116,7 @@ fn only_the_newest_state_of_a_finished_member_is_kept() {
     assert!(config.state_dir.join(&kept).exists(), "the last finished state is kept");
     let mut third = begin(&config, Some(&second), "torn once more".into()).expect("begins");
     finish(&config.state_dir, &mut third).expect("finishes");
-    assert_eq!(names(&config.state_dir), ["managers.json", "member.json", &format!("set-aside-{}", third.raft_id)]);
+    assert!([kept, format!("set-aside-{}", third.raft_id)].iter().all(|name| config.state_dir.join(name).exists()));
 }
 
 #[test]

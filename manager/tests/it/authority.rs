@@ -92,7 +92,7 @@ async fn world() -> World {
     let events = swarm_manager::events::EventLog::default();
     let handlers = Handlers {
         raft: RaftRoutes { node, membership, node_id: id(1) },
-        ca: ca::Authority { store: store.clone(), peers, raft_id: 1 },
+        ca: ca::Authority::new(store.clone(), peers, 1),
         dispatcher,
         streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
         api: api::router(api::Context::new(store.clone(), leader_client as Arc<_>, id(1), events, logs.clone())),

@@ -15,7 +15,7 @@ use crate::{
 };
 use futures_util::future::OptionFuture;
 use std::{net::SocketAddr, time::Duration};
-use swarm_types::{JoinRequest, RemoteManager};
+use swarm_types::{JoinRequest, NodeId, RemoteManager};
 use tokio::time::{Instant, sleep_until};
 
 /// The kernel reports changes of interfaces at once. This interval covers changes in DNS.
@@ -80,9 +80,13 @@ impl Member {
             record.advertise_name = name;
         }
         let manager = request.remote_addrs.first().map(|addr| address::complete("remoteAddr", addr)).transpose()?;
+        let mut chosen_epoch = self.chosen_epoch;
         if let Some(addr) = &manager {
             let roots = self.roots.borrow().clone();
-            if let Some(node_id) = manager_requests::identify(addr, &roots).await.map_err(InitError::NoManager)? {
+            if let Some(identity) = manager_requests::identify(addr, &roots).await.map_err(InitError::NoManager)?
+                && let Ok(node_id) = NodeId::parse(&identity.node_id)
+            {
+                chosen_epoch = Some(identity.epoch());
                 record.set_alternate_addr(RemoteManager { node_id, addr: addr.clone() });
             }
         }
@@ -90,6 +94,7 @@ impl Member {
             self.file.save(&record).map_err(|error| InitError::State(chain(&error)))?;
             self.adopt_addresses(record).await;
         }
+        self.chosen_epoch = chosen_epoch;
         if let Some(addr) = manager {
             send_if_changed(&self.managers, self.record.manager_addrs());
             self.hint_tx.send_replace(addr);

@@ -1,7 +1,8 @@
 //! The life cycle of the manager on a host that is in a swarm.
 //!
 //! The manager runs if and only if the node's certificate has the manager role. The agent persists nothing else about a promotion or
-//! a demotion, so a crash may interrupt either at any step. A promoted manager never starts on the Raft state of a demoted one.
+//! a demotion, so a crash may interrupt either at any step. A manager that starts on the Raft state of a demoted one learns of its
+//! removal again.
 
 use super::manager::RunningManager;
 use crate::supervisor::ManagerState;
@@ -12,11 +13,10 @@ pub(super) enum ManagerLifecycle {
     Running(RunningManager),
     /// The agent started with a worker certificate. A manager may still run, because a demotion replaces the certificate first.
     PossiblyOrphaned,
-    /// The manager has stopped, and the agent has yet to remove its state.
-    PendingWipe {
-        then_await_role: bool,
-    },
-    /// The manager was removed from the Raft membership. The next certificate decides the node's role.
+    /// The manager has stopped, and the agent has yet to delete its state or to set it aside.
+    PendingWipe,
+    /// The manager was removed from the Raft membership. The next certificate decides the node's role, and its epoch decides
+    /// whether the state is deleted.
     AwaitingRole,
 }
 
@@ -43,10 +43,8 @@ impl ManagerLifecycle {
     }
 
     pub(super) fn on_certificate_renewed(&mut self) {
-        match self {
-            Self::AwaitingRole => *self = Self::Stopped,
-            Self::PendingWipe { then_await_role } => *then_await_role = false,
-            Self::Stopped | Self::Running(_) | Self::PossiblyOrphaned => {}
+        if matches!(self, Self::AwaitingRole) {
+            *self = Self::PendingWipe;
         }
     }
 }

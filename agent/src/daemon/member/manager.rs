@@ -44,7 +44,7 @@ pub(crate) fn manager_command(config: &Config, paths: &Paths, record: &NodeRecor
     ManagerCommand {
         unit: config.manager_unit.as_ref().map(|name| Unit::new(name, &config.runtime_dir)),
         bin: config.manager_bin.clone(),
-        state_dir: paths.manager.clone(),
+        state_dir: paths.manager.path(),
         certificates: CertStore::new(&paths.state_dir).dir().to_owned(),
         socket: paths.manager_socket.clone(),
         lock: paths.manager_lock.clone(),

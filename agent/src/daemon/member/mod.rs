@@ -67,6 +67,8 @@ pub(crate) struct Member {
     worker: Arc<watch::Sender<Option<WorkerHandle>>>,
     subscriptions: Subscriptions,
     manager: ManagerLifecycle,
+    /// The epoch that the operator chose with `swarm reconnect`. It may replace the state of the local manager.
+    chosen_epoch: Option<u64>,
     /// The certificate chain at the last reconciliation.
     chain: String,
     /// Names the key that seals the node's private key on disk, or will seal it after the pending renewal.
@@ -124,6 +126,7 @@ impl Member {
             roots: Arc::clone(&roots),
             managers: managers_rx,
             local_manager_socket: host.paths.manager_socket.clone(),
+            manager_dir: host.paths.manager.clone(),
             request_rx,
             state: Arc::clone(&renewal_state),
         };
@@ -153,6 +156,7 @@ impl Member {
                 roots: roots_rx,
             },
             manager,
+            chosen_epoch: None,
             chain,
             seal,
             task_defaults: TaskDefaults::default(),
@@ -223,7 +227,7 @@ impl Member {
         if matches!(self.manager, ManagerLifecycle::PossiblyOrphaned) {
             stop_orphaned_manager(&self.host.config, &self.host.paths).await;
             self.stop_sealing();
-            self.manager = ManagerLifecycle::PendingWipe { then_await_role: false };
+            self.manager = ManagerLifecycle::PendingWipe;
             self.wipe_manager();
         }
         if self.is_ready_now() {
@@ -310,9 +314,9 @@ impl Member {
         let marked = self.host.paths.mark_new_cluster();
         self.ensure_manager().await;
         marked.map_err(|error| InitError::State(error.to_string()))?;
-        // The new cluster replaces an invalid certificate as soon as it is up.
-        if !self.identity.current().identity().is_valid_at(SystemTime::now()) {
-            self.renewal_request_tx.send_modify(|request| request.forced += 1);
+        // The session may be with a newer epoch, which superseded the local manager.
+        if let Some(addr) = self.local_manager_addrs.borrow().first() {
+            self.hint_tx.send_replace(addr.clone());
         }
         Ok(self.node_id)
     }
@@ -378,12 +382,14 @@ impl Member {
         if self.adopt_roots(&node_config.root_ca) && self.manager.is_running() {
             supervisor::certificates_changed(&self.host.paths.manager_socket).await;
         }
-        self.renewal_request_tx.send_if_modified(|request| {
-            let issuer = Some(node_config.issuer.clone()).filter(|issuer| !issuer.is_empty());
-            let is_new = request.role != Some(node_config.role) || request.issuer != issuer;
-            (request.role, request.issuer) = (Some(node_config.role), issuer);
-            is_new
-        });
+        let epoch = node_config.generation.epoch;
+        // A worker's certificate would end the local manager. The operator may still want to read its state, or to keep it.
+        let would_replace_state = self.manager.is_running() && self.host.paths.manager.is_older_than(epoch);
+        if !would_replace_state || self.chosen_epoch == Some(epoch) {
+            let issuer = Some(node_config.issuer).filter(|issuer| !issuer.is_empty());
+            let forced = self.renewal_request_tx.borrow().forced;
+            send_if_changed(&self.renewal_request_tx, RenewalRequest { role: Some(node_config.role), issuer, epoch, forced });
+        }
         if self.task_defaults != node_config.task_defaults {
             self.task_defaults = node_config.task_defaults;
             self.send_node_context().await;
@@ -453,13 +459,14 @@ impl Member {
     async fn ensure_manager(&mut self) {
         let is_removed = self.manager.state() == Some(ManagerState::NotMember);
         let should_run = self.role() == Role::Manager;
+        let next = if should_run { ManagerLifecycle::AwaitingRole } else { ManagerLifecycle::PendingWipe };
         if (is_removed || !should_run)
-            && let Some(manager) = self.manager.take_running(ManagerLifecycle::PendingWipe { then_await_role: is_removed })
+            && let Some(manager) = self.manager.take_running(next)
         {
             manager.stop(StopMode::StopManager).await;
             self.stop_sealing();
             self.local_manager_addrs.send_replace(Vec::new());
-            if is_removed {
+            if should_run {
                 self.renewal_request_tx.send_modify(|request| request.forced += 1);
             }
         }
@@ -474,11 +481,9 @@ impl Member {
 
     /// Removes the state of a stopped manager. The next reconciliation retries after a failure.
     fn wipe_manager(&mut self) {
-        let ManagerLifecycle::PendingWipe { then_await_role } = self.manager else { return };
         // While the node's key is sealed, only the manager's state can open it after a reboot.
-        if matches!(self.certificates.sealed_with(), Ok(None)) {
+        if matches!(self.manager, ManagerLifecycle::PendingWipe) && matches!(self.certificates.sealed_with(), Ok(None)) {
             match self.host.paths.wipe_manager() {
-                Ok(()) if then_await_role => self.manager = ManagerLifecycle::AwaitingRole,
                 Ok(()) => self.manager = ManagerLifecycle::Stopped,
                 Err(error) => tracing::error!(%error, "the state of the former manager could not be removed"),
             }

@@ -10,7 +10,7 @@ use crate::{
     manager_dialer::ManagerDialer,
     metrics::MemberSources,
     network::{AttachmentApi, Networks},
-    session::{HintListener, Session, SessionState, TlsDialer},
+    session::{EpochGuard, HintListener, Session, SessionState, TlsDialer},
     stream_calls::serve_calls,
     worker::{WorkerConfig, WorkerHandle},
 };
@@ -97,6 +97,7 @@ impl SessionRunner {
             roots: self.roots.clone(),
             session: self.state.subscribe(),
         });
+        let epoch_guard = EpochGuard { manager_dir: self.host.paths.manager.clone(), managers: self.managers.clone() };
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -107,7 +108,7 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
             image_server: Some(Arc::new(self.host.images.clone())),
-            dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots }),
+            dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots, epoch_guard: Some(epoch_guard) }),
             managers: self.managers,
             hint_rx: Some(self.hint_rx),
             stored_fallback_addrs: self.stored_fallback_addrs,

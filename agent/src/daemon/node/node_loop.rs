@@ -268,6 +268,10 @@ impl NodeLoop {
             },
             PendingRequest::NewCluster { node_id, until, reply } => match &self.state {
                 State::Member(member) if member.is_manager_ready() => drop(reply.send(Ok(node_id))),
+                _ if self.view.borrow().manager == ManagerView::Locked => {
+                    let reason = "the manager has restarted locked; run `swarm unlock` to finish the new cluster";
+                    drop(reply.send(Err(InitError::Manager(reason.to_owned()))));
+                }
                 _ if until <= now => {
                     let error = self.view.borrow().error.clone();
                     let reason = if error.is_empty() { "the manager is not ready yet".to_owned() } else { error };

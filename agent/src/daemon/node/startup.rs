@@ -77,6 +77,10 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         }
         (StoredMembership::NotMember, ..) => {
             stop_orphaned_manager(&host.config, &host.paths).await;
+            // A leave removes the record last, so a manager's state without a record was not given up by the operator.
+            if on_disk.is_none() && host.paths.manager.epoch().is_some() {
+                host.paths.manager.stage_identity().map_err(|error| NodeStartError::Wipe(error.to_string()))?;
+            }
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
             host.networks.leave_cluster();

@@ -211,6 +211,7 @@ impl ServerState {
             paths::CA_ROOT => reply(StatusCode::OK, self.ca.cert_pem().to_owned()),
             paths::CA_ISSUE => self.issue(request, addr).await,
             paths::CA_RENEW => self.renew(request, peer).await,
+            paths::CA_RENEW_EXPIRED => reply(StatusCode::FORBIDDEN, r#"{"message":"the window is closed"}"#),
             paths::SESSION => self.session(request),
             paths::LEAVE => reply(StatusCode::OK, ""),
             _ => reply(StatusCode::NOT_FOUND, r#"{"message":"no such route"}"#),

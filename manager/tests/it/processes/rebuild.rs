@@ -163,7 +163,7 @@ async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
         assert_eq!(members(&world), 3, "{}: the old Raft id is removed", damage.name);
         let aside = fs::read_dir(world.managers[n].state()).unwrap();
         let aside = aside.filter(|e| e.as_ref().unwrap().file_name().to_str().unwrap().starts_with("set-aside-")).count();
-        assert_eq!(aside, 1, "{}: the damaged state is kept, and only the last one", damage.name);
+        assert_eq!(aside, round / 3 + 1, "{}: every damaged state is kept", damage.name);
         println!("{}: {found}", damage.name);
     }
     // All managers were rebuilt. Each pair must work without the third.
