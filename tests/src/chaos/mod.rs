@@ -1,8 +1,11 @@
-//! Injects random process, link, disk and clock faults into five hosts while clients write and a service runs.
+//! Injects random process, link, disk and clock faults into five hosts while clients write and a service runs. Between the
+//! faults it deletes state directories, forces new clusters and restores backups.
 //!
 //! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run.
 
 mod faults;
+mod recoveries;
+mod slots;
 mod writer;
 
 use anyhow::{Context, Result, ensure};
@@ -18,6 +21,7 @@ use swarm_testkit::{AgentOptions, Cluster, Request, SLEEP, Testbed};
 use crate::task_containers;
 use faults::Fault;
 pub use faults::SeededRng;
+use recoveries::Recovery;
 use writer::WriteRecorder;
 
 /// The first hosts are the managers.
@@ -26,18 +30,22 @@ const WORKERS: u8 = 2;
 const HOSTS: u8 = MANAGERS + WORKERS;
 const REPLICAS: usize = 10;
 const SERVICE: &str = "chaos";
+/// Long enough for the samples of a slot to show a successor that starts too early.
+const STOP_GRACE_NANOS: u64 = 1_000_000_000;
 /// How long the cluster may take to recover after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum and maximum duration of a fault, and of the pause between two faults.
 const FAULT_DURATION_MS: (u64, u64) = (1_000, 10_000);
 const PAUSE_MS: (u64, u64) = (500, 4_000);
+/// A recovery follows this many rounds of faults.
+const ROUNDS_PER_RECOVERY: usize = 5;
 
 /// Injects faults for `duration`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
 pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
     let cluster = form_cluster(duration)?;
     let spec = json!({
         "Name": SERVICE,
-        "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": 0}},
+        "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": STOP_GRACE_NANOS}},
         "Mode": {"Replicated": {"Replicas": REPLICAS}},
     });
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
@@ -49,8 +57,10 @@ pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()>
             let (cluster, recorder, stop) = (&cluster, &recorder, &stop);
             scope.spawn(move || recorder.write(cluster, through, stop));
         }
-        let broken = inject_faults(&cluster, duration, seed, &progress);
+        let watchers: Vec<_> = cluster.testbed().hosts().iter().map(|host| scope.spawn(|| slots::watch(host, &stop))).collect();
+        let broken = inject_faults(&cluster, &recorder, duration, seed, &progress);
         stop.store(true, Ordering::Relaxed);
+        watchers.into_iter().try_for_each(|watcher| watcher.join().expect("a watcher does not panic"))?;
         broken
     });
     let checked = broken.and_then(|faults| {
@@ -76,11 +86,11 @@ fn form_cluster(duration: Duration) -> Result<Cluster> {
 }
 
 /// Injects faults for `duration` and returns their number. On success all of them have been undone.
-fn inject_faults(cluster: &Cluster, duration: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
+fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration, seed: u64, progress: &impl Fn(&str)) -> Result<usize> {
     let mut rng = SeededRng::new(seed);
     let started_at = Instant::now();
     let mut count = 0;
-    while started_at.elapsed() < duration {
+    for round in (1..).take_while(|_| started_at.elapsed() < duration) {
         // One round in four hits two hosts. Two failed managers cost the quorum, and writes stop until one is back.
         let mut hosts: Vec<u8> = (1..=HOSTS).collect();
         let mut broken = Vec::new();
@@ -96,6 +106,12 @@ fn inject_faults(cluster: &Cluster, duration: Duration, seed: u64, progress: &im
             fault.undo(cluster, stopped).with_context(|| format!("could not undo {fault}"))?;
         }
         thread::sleep(rng.duration(PAUSE_MS));
+        if round % ROUNDS_PER_RECOVERY == 0 {
+            let recovery = Recovery::draw(&mut rng, round / ROUNDS_PER_RECOVERY);
+            progress(&format!("{:>6.1?} {recovery}", started_at.elapsed()));
+            recovery.run(cluster, recorder).with_context(|| recovery.to_string())?;
+            count += 1;
+        }
     }
     Ok(count)
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 use std::{
     sync::{
-        Mutex,
+        Mutex, RwLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
@@ -30,6 +30,8 @@ pub(super) fn is_intact(name: &str, data: &str) -> bool {
 pub(super) struct WriteRecorder {
     acknowledged: Mutex<Vec<(Instant, String)>>,
     unknown: AtomicUsize,
+    /// A writer holds it for reading during each request.
+    pause: RwLock<()>,
 }
 
 impl WriteRecorder {
@@ -41,7 +43,9 @@ impl WriteRecorder {
             }
             let name = format!("w{through}-{number}");
             let body = json!({"Name": name, "Data": content(number)});
+            let running = self.pause.read().expect("the lock is not poisoned");
             let response = cluster.api(through, &Request::post("/configs/create", &body));
+            drop(running);
             if response.is_ok_and(|response| response.status == 201) {
                 self.acknowledged.lock().expect("the lock is not poisoned").push((Instant::now(), name));
             } else {
@@ -49,6 +53,12 @@ impl WriteRecorder {
             }
             thread::sleep(PAUSE);
         }
+    }
+
+    /// Runs `work` while no write is in flight.
+    pub(super) fn while_paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _paused = self.pause.write().expect("the lock is not poisoned");
+        work()
     }
 
     /// Returns the names of the configs whose creation returned 201.
