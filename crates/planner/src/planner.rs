@@ -313,14 +313,15 @@ impl Planner {
         self.loads.set_changed();
     }
 
-    /// Marks the services with a blocked handover, because any change of the loads may unblock it.
+    /// Marks the services whose handover or update waits for a node, because any change of the loads may unblock it.
     fn mark_blocked_handovers(&mut self, state: &State) {
         if !self.loads.is_changed() {
             return;
         }
         self.swappable = find_swaps(state, &self.views, &self.waiting, &self.templates);
         for id in &self.waiting {
-            if self.views.get(id).is_some_and(|view| !view.handovers().is_disjoint(view.unplaced())) {
+            let is_updating = state.service(*id).is_some_and(|service| service.rollout.is_some());
+            if is_updating || self.views.get(id).is_some_and(|view| !view.handovers().is_disjoint(view.unplaced())) {
                 self.dirty_set.mark_service(*id);
             }
         }

@@ -17,7 +17,7 @@ use crate::{
     slots::SlotKey,
 };
 use std::sync::Arc;
-use swarm_state::Task;
+use swarm_state::{Predecessor, Task};
 use swarm_types::{TaskState, Timestamp};
 
 /// Starts the slot's tasks whose desired state is `ready` and whose wait is over. Performs the handovers that are possible.
@@ -61,6 +61,38 @@ pub(crate) fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             }),
         }
     }
+}
+
+/// Turns a start-first replacement into a handover if the new task fits only in the place of the old one, which would otherwise wait for it
+/// forever. A task of the service that is being stopped may still free another place.
+pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let tasks = pass.tasks(key);
+    let is_blocked = |t: &&Arc<Task>| is_live(t) && is_unschedulable(t) && !awaits_handover(t) && !pass.is_outdated(t);
+    let Some(new) = tasks.iter().find(is_blocked) else { return };
+    let Some(old) = tasks.iter().find(|t| is_live(t) && t.replaced && t.id != new.id) else { return };
+    if !fits_in_place_of(pass, new, old) || fits_anywhere(pass, new) {
+        return;
+    }
+    let rivals = if pass.is_global { [key].into() } else { pass.all_slots() };
+    if rivals.into_iter().any(|key| stopping_predecessor(pass, key).is_some()) {
+        return;
+    }
+    // The desired state of a task cannot go back to `ready`, so another task takes its place.
+    pass.remove(key, new);
+    pass.create(key, |task| {
+        task.predecessor = Some(Box::new(Predecessor { task: old.id, until: Timestamp::default() }));
+        task.by_update = true;
+        task.start_after = new.start_after;
+        task.restarts = new.restarts.clone();
+        task.failures = new.failures.clone();
+    });
+}
+
+/// The status of an unschedulable task is that of the previous pass.
+fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let Some(template) = pass.planning.template(task.spec) else { return false };
+    let (request, loads) = (PlacementRequest::of(pass.planning.state, pass.id, template), &*pass.planning.loads);
+    loads.nodes().any(|(node, _)| task.node_id.is_none_or(|own| own == node) && request.check(node, loads).is_ok())
 }
 
 /// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a swap.

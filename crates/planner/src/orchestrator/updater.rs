@@ -4,7 +4,7 @@ use super::{
     dependencies::missing_dependencies,
     drain::move_deadline,
     global::{NodeEligibility, eligibility},
-    handover::down_until,
+    handover::{down_until, stop_first_if_blocked},
     restart::stopping_predecessor,
     service_pass::ServicePass,
     update_settings::{UpdateSettings, is_rolling_back},
@@ -14,7 +14,7 @@ use crate::{
     commands::endpoint_after,
     plan::Progress,
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_draining, is_live, task_to_replace},
+    predicates::{is_desired, is_draining, is_live, is_on_node, task_to_replace},
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -203,6 +203,9 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
             return Progress::SlotsOnly;
         }
         stop_superseded_tasks(pass, slot.key, settings.start_first);
+    }
+    for slot in slots.iter().filter(|slot| settings.start_first && slot.outdated && !slot.unstarted) {
+        stop_first_if_blocked(pass, slot.key);
     }
     let progress = start_replacements(pass, &slots, settings);
     let slots = inspect_slots(pass, slots.into_iter().map(|slot| slot.key), settings);
@@ -396,8 +399,9 @@ fn start_replacements(pass: &mut ServicePass<'_, '_>, slots: &[SlotProgress], se
             return Progress::SlotsOnly;
         }
         let tasks = pass.tasks(key);
-        // With stop-first, only a running task is worth keeping while the new one pulls its image.
-        let is_worth_keeping = |t: &&Arc<Task>| is_live(t) && (settings.start_first || t.status.state == TaskState::Running);
+        // With stop-first, only a running task is worth keeping while the new one pulls its image. A task without a node never is.
+        let is_worth_keeping =
+            |t: &&Arc<Task>| is_live(t) && (settings.start_first && is_on_node(t) || t.status.state == TaskState::Running);
         let furthest = tasks.iter().filter(is_worth_keeping).max_by_key(|t| (t.status.state, t.created_at));
         for task in tasks.iter().filter(|t| is_desired(t)) {
             if furthest.is_some_and(|f| f.id == task.id) {

@@ -22,7 +22,7 @@ pub(crate) struct Loads {
     by_staying: BTreeSet<LoadKey>,
     /// The nodes whose position in `by_staying` may be stale.
     unsorted: Vec<NodeId>,
-    /// The desired tasks per service and node, without zero entries.
+    /// The tasks per service and node, without zero entries.
     by_service: IdMap<ServiceId, IdMap<NodeId, TaskCounts>>,
     /// Whether anything changed since [`Loads::take_changed`].
     changed: bool,
@@ -48,7 +48,7 @@ pub(crate) type LoadKey = (u32, OrderedNode);
 /// The number of tasks that a service has on a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TaskCounts {
-    /// All desired tasks. The limit of replicas per node counts these.
+    /// Includes the tasks that are being stopped. The limit of replicas per node counts these.
     pub(crate) all: u32,
     /// Spreading counts only these.
     pub(crate) staying: u32,
@@ -76,7 +76,6 @@ struct Footprint {
     node: NodeId,
     spec: SpecId,
     service: Option<ServiceId>,
-    desired: bool,
     staying: bool,
 }
 
@@ -85,7 +84,7 @@ impl Footprint {
     fn of(task: &Task) -> Option<Self> {
         let node = task.node_id.filter(|_| is_on_node(task))?;
         let desired = task.desired_state <= TaskState::Complete;
-        Some(Self { node, spec: task.spec, service: task.service_id, desired, staying: desired && !task.replaced })
+        Some(Self { node, spec: task.spec, service: task.service_id, staying: desired && !task.replaced })
     }
 }
 
@@ -202,7 +201,7 @@ impl Loads {
             load.staying = add(load.staying, sign);
             self.set_unsorted(task.node);
         }
-        if let Some(service) = task.service.filter(|_| task.desired) {
+        if let Some(service) = task.service {
             let nodes = self.by_service.entry(service).or_default();
             let tasks = nodes.entry(task.node).or_default();
             tasks.all = add(tasks.all, sign);

@@ -16,6 +16,7 @@ use crate::{
     defaults::FAILURE_WINDOW,
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
+    predicates::is_on_node,
     slots::SlotKey,
     template::Template,
 };
@@ -28,7 +29,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
+use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus};
 
 const WAITING: &str = "pending task scheduling";
 const ASSIGNED: &str = "scheduler assigned task to node";
@@ -115,7 +116,9 @@ fn place_tasks(
     placement_failures: &mut Vec<PlacementFailure>,
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
-    let (preset, free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
+    let (preset, mut free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
+    // A task that an update stops frees its node for its own successor, not for a slot that waited before.
+    free.sort_by_key(|(_, task)| !task.by_update);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
@@ -217,10 +220,19 @@ fn keep_pending(
         pass.dirty_set.mark_at(next, service, Some(key));
         return;
     }
+    let is_awaited = task.by_update && !is_new_in_idle_slot(pass, service, key, task);
     pass.edit(service, key, task.id, |task| {
+        task.by_update = is_awaited;
         task.status.state = TaskState::Pending;
         task.status.timestamp = now;
         WAITING.clone_into(&mut task.status.message);
         reason.clone_into(&mut task.status.err);
     });
+}
+
+/// Whether this pass created the task, in a slot that has no task on a live node. An update does not wait for a node for such a task,
+/// because the update did not take the slot down.
+fn is_new_in_idle_slot(pass: &PlanningPass<'_>, service: ServiceId, key: SlotKey, task: &Task) -> bool {
+    let is_on_live_node = |task: &Task| is_on_node(task) && pass.node(task.node_id).is_some_and(|n| n.api.status.state != NodeState::Down);
+    pass.state.task(task.id).is_none() && !pass.tasks(service, key).iter().any(|other| is_on_live_node(other))
 }

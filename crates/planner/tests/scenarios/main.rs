@@ -1,6 +1,7 @@
 //! Runs the planner on model clusters and asserts its plans as text. Every incremental plan is also compared with a full pass.
 
 mod clocks;
+mod full_nodes;
 mod global;
 mod jobs;
 mod lifecycle;
