@@ -46,11 +46,11 @@ pub struct Config {
     /// Milliseconds without a heartbeat after which a follower stands for election: lower bound, upper bound.
     #[arg(long, value_delimiter = ',', default_values_t = [300, 500])]
     pub raft_election_ms: Vec<u64>,
-    /// Log entries between two snapshots.
-    #[arg(long, default_value_t = 10_000)]
+    /// Log entries between two snapshots. Zero follows the setting of the swarm.
+    #[arg(long, default_value_t = 0)]
     pub raft_snapshot_interval: u64,
-    /// Log entries kept behind a snapshot for slow followers.
-    #[arg(long, default_value_t = 500)]
+    /// Log entries kept behind a snapshot for slow followers. Zero follows the setting of the swarm.
+    #[arg(long, default_value_t = 0)]
     pub raft_entries_kept: u64,
 }
 

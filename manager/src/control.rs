@@ -73,7 +73,8 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
     let raft = control.raft.borrow().clone();
     let store = raft.as_ref().map(RaftNode::store);
     let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
-    let warnings = raft.iter().flat_map(|raft| [raft.slow_disk_warning(), raft.restart_warning()]).flatten().collect();
+    let warnings = raft.iter().flat_map(|raft| [raft.slow_disk_warning(), raft.restart_warning()]).flatten();
+    let warnings = warnings.chain(store.iter().flat_map(|store| crate::api::swarm_warnings(&store.state()))).collect();
     Json(ManagerStatus { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
 }
 

@@ -170,6 +170,13 @@ fn init_request(args: &InitArgs) -> CliResult<InitRequest> {
 async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let request = init_request(args)?;
+    let has_network_flags =
+        args.data_path_port.is_some() || !args.default_addr_pool.is_empty() || args.default_addr_pool_mask_length.is_some();
+    if request.force_new_cluster && (has_network_flags || args.node.availability.is_some() || request.spec != SwarmSpec::default()) {
+        crate::output::warn(
+            "WARNING: --force-new-cluster keeps the settings of the swarm, and ignores all flags except the addresses of this node",
+        );
+    }
     let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;

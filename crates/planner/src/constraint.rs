@@ -123,6 +123,12 @@ impl Subject {
     }
 }
 
+/// Whether the scheduler can spread tasks over this descriptor.
+#[must_use]
+pub fn is_spread_descriptor(descriptor: &str) -> bool {
+    SpreadKey::parse(descriptor).is_some()
+}
+
 /// The label that a spread preference names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SpreadKey {

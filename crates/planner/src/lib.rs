@@ -45,7 +45,7 @@ pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_conta
 pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, remove_node, remove_service, rollback_service, set_registry_auth, update_service,
 };
-pub use constraint::{Constraint, ConstraintError, parse_constraints};
+pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::insert_defaults;
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;

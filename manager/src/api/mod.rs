@@ -6,7 +6,8 @@
 //!   that includes every acknowledged write.
 //! - A write is stored only if the objects it depends on are unchanged. Otherwise it is planned again.
 //! - A rejected request stores nothing, and gets Docker's message and status (`status.rs`). Unimplemented features are rejected by name,
-//!   never ignored (`unsupported.rs`).
+//!   never ignored (`unsupported.rs`). A setting without effect causes a warning (`ineffective.rs`).
+//! - Every field of a request counts, whatever its API version. Clients negotiate the version of one engine, not that of the managers.
 //!
 //! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
 
@@ -34,6 +35,7 @@ mod backup;
 mod commit;
 mod filters;
 mod go_json;
+mod ineffective;
 mod payload_kind;
 mod query;
 mod resolve;
@@ -45,6 +47,7 @@ mod tests;
 pub use batch::batch_router;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use go_json::{DecodeError, decode};
+pub(crate) use ineffective::swarm_warnings;
 pub(crate) use serve::respond;
 pub use serve::router;
 pub use status::ApiError;

@@ -5,6 +5,7 @@ use super::{
     admission::{admit, network::CreateNetwork, service::required_networks},
     commit::{WritePlan, commit, linearizable_state, require_cluster},
     filters::{FilterError, Filters},
+    ineffective,
     request::ApiRequest,
     resolve::{self, ResolveError},
     status::{ApiResult, empty, json},
@@ -55,7 +56,8 @@ pub(super) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiRe
 
 pub(super) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let id = admit::<CreateNetwork>(context, request).await?;
-    json(StatusCode::CREATED, &NetworkCreated { id: id.to_string(), warning: String::new() })
+    let warning = context.store.state().network(id).map(|network| ineffective::network_warning(&network.spec)).unwrap_or_default();
+    json(StatusCode::CREATED, &NetworkCreated { id: id.to_string(), warning })
 }
 
 pub(super) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -8,7 +8,7 @@ use super::{
     },
     commit::{WritePlan, commit, require_cluster},
     filters::Filters,
-    networks,
+    ineffective, networks,
     request::ApiRequest,
     resolve,
     status::{ApiResult, empty, json},
@@ -84,6 +84,8 @@ pub(super) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
 fn warnings(context: &Context, request: &ApiRequest, id: ServiceId) -> Vec<String> {
     let mut warnings = Vec::new();
     warnings.extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
-    warnings.extend(networks::address_shortage_warnings(&context.store.state(), id));
+    let state = context.store.state();
+    warnings.extend(networks::address_shortage_warnings(&state, id));
+    warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
     warnings
 }

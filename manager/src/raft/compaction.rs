@@ -1,18 +1,22 @@
 //! Triggers snapshots and purges by the log's size in bytes. openraft only counts entries, and ten thousand entries can take anything from
 //! a few megabytes to ten gigabytes. A compressed entry takes much longer to apply than its size suggests, so changes count too.
 //!
+//! It also applies the Raft settings of the cluster spec, which may change at any time.
+//!
 //! On a nearly full disk it also triggers a snapshot if that frees space, as it does after removals.
 
 use super::{RaftNode, Tuning};
 use crate::{blocking, disk_space::WriteClass};
 use openraft::error::Fatal;
 use std::{
+    num::NonZeroUsize,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
+use swarm_types::{RaftConfig, SwarmSpec, validate::complete_swarm};
 use tokio::time::Instant;
 
 /// A busy log grows by tens of megabytes in this time.
@@ -76,7 +80,13 @@ impl Compaction {
         self.node.disk_space.expect_snapshot(next_bytes + self.node.log_usage.bytes(0..end).min(PURGE_GROWTH_BYTES_MAX));
         let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();
         let kept_bytes = if is_low_on_space { 0 } else { self.tuning.bytes_for_slow_followers };
-        let kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);
+        let settings = self.cluster_settings();
+        let old_snapshots = settings.keep_old_snapshots.filter(|_| !is_low_on_space).unwrap_or(0);
+        self.node.snapshots.set_retention(NonZeroUsize::MIN.saturating_add(usize::try_from(old_snapshots).unwrap_or(usize::MAX)));
+        let mut kept_from = self.node.log_usage.suffix_start(kept_bytes, snapshot);
+        if self.tuning.entries_for_slow_followers == 0 {
+            kept_from = kept_from.max(snapshot.saturating_sub(settings.log_entries_for_slow_followers));
+        }
         if kept_from > 0 && self.node.log_usage.bytes(0..kept_from) > 0 {
             self.node.raft.trigger().purge_log(kept_from - 1).await?;
         }
@@ -84,12 +94,20 @@ impl Compaction {
         let since = self.node.log_usage.bytes(snapshot.max(self.triggered_at)..end);
         let changes_max = changes_max(&self.tuning, tasks, changes.saturating_sub(std::mem::replace(&mut self.checked_changes, changes)));
         let is_due = (since >= self.tuning.snapshot_interval_bytes && since >= newest) || changes >= changes_max;
-        if is_due || (is_low_on_space && self.would_free_space(newest).await) {
+        let entries = (self.node.store().state().applied() + 1).saturating_sub(snapshot);
+        let is_interval_over = self.tuning.snapshot_interval == 0 && entries >= settings.snapshot_interval;
+        if is_due || is_interval_over || (is_low_on_space && self.would_free_space(newest).await) {
             tracing::debug!(since, newest, is_low_on_space, "a snapshot is due");
             self.node.raft.trigger().snapshot().await?;
             self.triggered_at = end;
         }
         Ok(())
+    }
+
+    /// Returns the defaults until the state has a cluster.
+    fn cluster_settings(&self) -> RaftConfig {
+        let raft = self.node.store().state().cluster().map(|cluster| cluster.api.spec.raft.clone()).unwrap_or_default();
+        complete_swarm(SwarmSpec { raft, ..SwarmSpec::default() }).raft
     }
 
     /// The size of the newest snapshot; `None` on error.

@@ -54,11 +54,9 @@ impl RaftNode {
         peers: Arc<Peers>,
         tuning: &Tuning,
     ) -> Result<Self, OpenError> {
-        let keep = usize::try_from(tuning.old_snapshots).unwrap_or(usize::MAX).saturating_add(1);
-        let keep = NonZeroUsize::new(keep).unwrap_or(NonZeroUsize::MIN);
         let disk_space = DiskSpace::new(dir);
         let opening_snapshots = async {
-            let snapshots = Arc::new(SnapshotStore::open_without_cleanup(dir, keys, keep)?);
+            let snapshots = Arc::new(SnapshotStore::open_without_cleanup(dir, keys, NonZeroUsize::MIN)?);
             let (store, disk_space) = (Arc::clone(&snapshots), disk_space.clone());
             let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
             Ok::<_, OpenError>((snapshots, intact.map_err(|e| OpenError::Raft(e.to_string()))?))
@@ -89,8 +87,13 @@ impl RaftNode {
             election_timeout_min: tuning.election_ms.0,
             election_timeout_max: tuning.election_ms.1,
             install_snapshot_timeout: 5_000,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval.max(1)),
-            max_in_snapshot_log_to_keep: tuning.entries_for_slow_followers,
+            // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
+            snapshot_policy: if tuning.snapshot_interval == 0 {
+                SnapshotPolicy::Never
+            } else {
+                SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval)
+            },
+            max_in_snapshot_log_to_keep: if tuning.entries_for_slow_followers == 0 { u64::MAX } else { tuning.entries_for_slow_followers },
             // The log then keeps at most twice this many entries before the snapshot.
             purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
             max_payload_entries: 64,

@@ -149,6 +149,29 @@ async fn many_changes_in_few_bytes_cause_a_snapshot() {
 }
 
 #[tokio::test]
+async fn snapshots_and_purges_follow_the_cluster_spec() {
+    let (dir, node) = leader().await;
+    let mut api = swarm_fixtures::swarm(swarm_types::ClusterId::from_random([1; 16]), at());
+    api.spec.raft =
+        swarm_types::RaftConfig { snapshot_interval: 5, keep_old_snapshots: Some(1), log_entries_for_slow_followers: 2, ..api.spec.raft };
+    let changes = vec![Change::create(Object::Cluster(Arc::new(swarm_state::Cluster::new(api, String::new()))))];
+    node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("stored");
+    let mut metrics = node.raft.metrics();
+    for round in 0..3 {
+        let start = node.store().state().applied();
+        for n in 1..=5 {
+            create_node(&node, round * 5 + n).await.expect("stored");
+        }
+        let compacted =
+            metrics.wait_for(|m| m.snapshot.zip(m.purged).is_some_and(|(s, purged)| s.index > start && purged.index + 2 == s.index));
+        drop(tokio::time::timeout(Duration::from_secs(60), compacted).await.expect("in time").expect("consensus runs"));
+    }
+    node.shutdown().await;
+    let files = std::fs::read_dir(dir.path().join("snapshots")).expect("a directory").flatten();
+    assert_eq!(files.filter(|file| file.file_name().to_string_lossy().ends_with("snap")).count(), 2);
+}
+
+#[tokio::test]
 async fn the_log_is_never_purged_beyond_the_snapshot_on_the_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let count = |state: &State| state.nodes().count();

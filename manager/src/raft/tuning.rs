@@ -16,19 +16,17 @@ pub struct Tuning {
     pub heartbeat_ms: u64,
     /// A follower without a heartbeat for a random time in this range stands for election.
     pub election_ms: (u64, u64),
-    /// Log entries between two snapshots.
+    /// Log entries between two snapshots. Zero follows the cluster spec.
     pub snapshot_interval: u64,
     /// Log bytes between two snapshots. The size of the newest snapshot applies if it is larger, so that snapshots never cause more writes
     /// than the log.
     pub snapshot_interval_bytes: u64,
     /// Changes of objects between two snapshots. Half the number of tasks applies if it is larger.
     pub snapshot_interval_changes: u64,
-    /// Entries kept behind a snapshot for slow followers.
+    /// Entries kept behind a snapshot for slow followers. Zero follows the cluster spec.
     pub entries_for_slow_followers: u64,
     /// Limits the bytes of those entries. Slower followers receive the snapshot.
     pub bytes_for_slow_followers: u64,
-    /// Older snapshots kept.
-    pub old_snapshots: u64,
 }
 
 impl Default for Tuning {
@@ -36,12 +34,11 @@ impl Default for Tuning {
         Self {
             heartbeat_ms: 100,
             election_ms: (300, 500),
-            snapshot_interval: 10_000,
+            snapshot_interval: 0,
             snapshot_interval_bytes: 64 << 20,
             snapshot_interval_changes: 100_000,
-            entries_for_slow_followers: 500,
+            entries_for_slow_followers: 0,
             bytes_for_slow_followers: 32 << 20,
-            old_snapshots: 0,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -42,7 +43,8 @@ impl<C> Clone for SnapshotStore<C> {
 struct SharedStore {
     dir: PathBuf,
     sealer: Sealer,
-    keep: NonZeroUsize,
+    /// Never zero.
+    keep: AtomicUsize,
     state: Mutex<FileIndex>,
 }
 
@@ -80,7 +82,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
             shared: Arc::new(SharedStore {
                 dir,
                 sealer: keys.sealer(),
-                keep,
+                keep: AtomicUsize::new(keep.get()),
                 state: Mutex::new(FileIndex { next_number: last_number.map_or(0, |number| number + 1), verified: BTreeSet::new() }),
             }),
             config: PhantomData,
@@ -187,6 +189,11 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
         self.state().verified.last().and_then(|path| next_index_of(path)).unwrap_or(0)
     }
 
+    /// Changes the number of retained snapshots. The next snapshot removes the surplus.
+    pub fn set_retention(&self, keep: NonZeroUsize) {
+        self.shared.keep.store(keep.get(), Ordering::Relaxed);
+    }
+
     /// The file size of the newest snapshot; zero if there is none. Blocks on the disk.
     pub fn newest_bytes(&self) -> Result<u64, SnapshotError> {
         match self.newest_first()?.first() {
@@ -255,7 +262,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
 
     fn surplus_files(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let paths = self.newest_first()?;
-        Ok(paths.into_iter().skip(self.shared.keep.get()).collect())
+        Ok(paths.into_iter().skip(self.shared.keep.load(Ordering::Relaxed)).collect())
     }
 
     fn newest_first(&self) -> Result<Vec<PathBuf>, SnapshotError> {

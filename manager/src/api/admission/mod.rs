@@ -3,7 +3,6 @@
 //! Each object type implements the steps in its own file, and omits those that it does not need. The order of the checks is Docker's, so
 //! a request with several mistakes gets the same error. A removal has no spec and calls [`commit`] directly.
 
-mod api_version;
 pub(super) mod network;
 pub(super) mod node;
 pub(super) mod payload;

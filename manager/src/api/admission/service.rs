@@ -1,6 +1,6 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, api_version::drop_newer_fields, payload, random_names, service_spec};
+use super::{StatefulSteps, StatelessSteps, payload, random_names, service_spec};
 use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, status::ApiResult};
 use std::sync::Arc;
 use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
@@ -24,7 +24,7 @@ impl StatelessSteps for CreateService {
     type Valid = Self;
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
-        let spec = drop_newer_fields(request.json()?, request.version);
+        let spec: ServiceSpec = request.json()?;
         Ok(Self { is_unnamed: spec.name.is_empty(), spec, auth: registry_auth(request) })
     }
 
@@ -82,7 +82,7 @@ impl StatelessSteps for UpdateService {
     type Valid = Self;
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
-        let spec = drop_newer_fields(request.json()?, request.version);
+        let spec = request.json()?;
         let version = request.query.version("service")?;
         let spec = match request.query.get("rollback") {
             "" | "none" => Some(spec),

@@ -24,6 +24,11 @@ pub(super) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
         endpoint.mode.get_or_insert(EndpointMode::Vip);
     }
     let template = &mut spec.task_template;
+    // Older clients put networks in the service spec instead of the task template.
+    let old_networks = std::mem::take(&mut spec.networks);
+    if template.networks.is_empty() {
+        template.networks = old_networks;
+    }
     if template.runtime.is_empty() {
         template.runtime = "container".to_owned();
     }
@@ -72,7 +77,7 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     template.resources.as_ref().map_or(Ok(()), check_resources)?;
     template.restart_policy.as_ref().map_or(Ok(()), check_restart)?;
     if let Some(placement) = &template.placement {
-        // Preferences are not validated. Like Docker's scheduler, ours ignores unknown ones, and stack files rely on that.
+        // Preferences are not validated. Stack files rely on that, so an unknown one only causes a warning.
         parse_constraints(&placement.constraints)?;
     }
     let expanded = templates::expand_sample(spec).map_err(ApiError::Template)?;

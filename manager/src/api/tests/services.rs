@@ -1,7 +1,6 @@
 //! Tests the service endpoints.
 
 use super::*;
-use swarm_protocol::headers;
 use swarm_types::{UpdateState, UpdateStatus};
 
 #[tokio::test]
@@ -258,6 +257,19 @@ async fn a_port_of_the_mesh_excludes_others() {
 }
 
 #[tokio::test]
+async fn a_setting_is_stored_for_every_api_version_or_causes_a_warning() {
+    let world = World::new();
+    let mut body = spec("a");
+    body["TaskTemplate"]["ContainerSpec"]["OomScoreAdj"] = json!(5);
+    body["TaskTemplate"]["ContainerSpec"]["Isolation"] = json!("strong");
+    body["TaskTemplate"]["Resources"] = json!({"Limits": {"MemoryBytes": 8 << 20}, "SwapBytes": 1});
+    let request = Request::post("/v1.41/services/create").body(Body::from(body.to_string()));
+    assert_eq!(read(world.send(request.unwrap()).await).await.1["Warnings"], json!(["the isolation has no effect on Linux"]));
+    let stored = &world.get("/services/a").await.1["Spec"]["TaskTemplate"];
+    assert_eq!([&stored["ContainerSpec"]["OomScoreAdj"], &stored["Resources"]["SwapBytes"]], [5, 1]);
+}
+
+#[tokio::test]
 async fn credentials_are_kept_and_never_shown() {
     let world = World::new();
     let send = async |path: &str, body: &Value, auth: &str| {
@@ -294,17 +306,4 @@ async fn credentials_are_kept_and_never_shown() {
     assert_eq!(header(&stored().current).as_deref(), Some(auth));
     update("&rollback=previous", "").await;
     assert_eq!(header(&stored().current).as_deref(), Some(other));
-}
-
-#[tokio::test]
-async fn newer_fields_from_old_clients_are_dropped() {
-    let world = World::new();
-    let body = with(spec("old"), "/TaskTemplate/ContainerSpec/CapabilityAdd", json!(["CAP_NET_ADMIN"]));
-    let request = Request::post("/services/create").header(headers::API_VERSION, "1.40").body(Body::from(body.to_string()));
-    assert_eq!(world.send(request.unwrap()).await.status(), StatusCode::CREATED);
-    world.post("/v1.41/services/create", &with(body, "/Name", json!("new"))).await;
-    let caps = async |name: &str| {
-        world.get(&format!("/services/{name}")).await.1["Spec"]["TaskTemplate"]["ContainerSpec"]["CapabilityAdd"].clone()
-    };
-    assert_eq!((caps("old").await, caps("new").await), (Value::Null, json!(["CAP_NET_ADMIN"])));
 }
