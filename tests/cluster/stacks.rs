@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::time::Duration;
-use swarm_testkit::Cluster;
+use swarm_testkit::{Cluster, docker_client};
 use swarm_tests::expect_stdout;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
@@ -94,10 +94,54 @@ fn a_second_file_changes_and_prunes(cluster: &Cluster) -> Result<()> {
     expect_stdout(cluster.swarm(1, &["network", "ls", "--quiet", "--filter", "label=com.docker.stack.namespace=shop"])?, "")
 }
 
+/// Has the options in which the two clients once differed.
+const UNTIDY_FILE: &str = r#"
+version: '3.8'
+services:
+  app:
+    image: swarm-test/sleep:latest
+    command: echo "a\nb"
+    tmpfs: [/run]
+    security_opt: ['no-new-privileges:true']
+    network_mode: host
+    ports: ['9001:80/udp', '9001:80']
+    secrets: [{source: key, target: z}, {source: key, target: a, uid: ''}]
+    volumes:
+      - {type: tmpfs, target: /t, tmpfs: {mode: 448}}
+      - {type: bind, source: /run, target: /b, read_only: true, bind: {create_host_path: true}}
+      - {type: volume, target: /v, volume: {nocopy: true}}
+    deploy: {resources: {limits: {}, reservations: {cpus: '0'}}}
+secrets: {key: {file: ./key.txt}}
+"#;
+
+fn both_clients_deploy_the_same_tasks(cluster: &Cluster) -> Result<()> {
+    let path = write_stack_files(cluster, UNTIDY_FILE)?;
+    let config = cluster.swarm(1, &["stack", "config", "-c", &path])?;
+    ensure!(config.stderr.contains("network_mode, security_opt, tmpfs"), "{config}");
+    let deploy = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"];
+    cluster.swarm(1, &deploy)?.ok()?;
+    let first = cluster.wait_running("turns_app", 1, TIMEOUT)?;
+    let clients = [20, 28].into_iter().filter_map(docker_client).map(Some).chain([None]);
+    for (client, replicas) in clients.zip(2..) {
+        let deployed = client.map_or_else(|| cluster.swarm(1, &deploy), |client| cluster.agent(1).docker_with(client, &deploy))?;
+        ensure!(deployed.code() == Some(0) && !deployed.stderr.contains("changed settings"), "{deployed}");
+        // A new slot shows that the planner has seen the deployment.
+        cluster.swarm(1, &["service", "scale", "--detach", &format!("turns_app={replicas}")])?.ok()?;
+        cluster.wait_running("turns_app", replicas, TIMEOUT)?;
+        let tasks = cluster.tasks("turns_app")?;
+        ensure!(tasks.iter().filter(|task| task["Slot"] == 1).map(|task| &task["ID"]).eq([&first[0]["ID"]]), "{tasks:?}");
+    }
+    let path = write_stack_files(cluster, &format!("{UNTIDY_FILE}networks: {{default: {{attachable: true}}}}"))?;
+    let changed = cluster.swarm(1, &["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"])?;
+    ensure!(changed.stderr.contains("Ignoring the changed settings of network turns_default"), "{changed}");
+    Ok(())
+}
+
 const CHECKS: &[Check<Cluster>] = &[
     ("deploy", deploy_creates_all_objects),
     ("rm and deploy again", a_removed_stack_can_be_redeployed_at_once),
     ("update and prune", a_second_file_changes_and_prunes),
+    ("both clients in turn", both_clients_deploy_the_same_tasks),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

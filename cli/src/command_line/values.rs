@@ -58,7 +58,7 @@ pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
 pub(crate) struct ShellWords(pub(crate) Vec<String>);
 
 pub(crate) fn shell_words(text: &str) -> Result<ShellWords, String> {
-    shlex::split(text).map(ShellWords).ok_or_else(|| {
+    swarm_compose::split_words(text).map(ShellWords).ok_or_else(|| {
         let end = if text.ends_with('\\') { "after escape character" } else { "when expecting closing quote" };
         format!("EOF found {end}")
     })

@@ -1,6 +1,5 @@
 //! `stack deploy`: creates and updates the objects of a stack.
 
-use super::rm::NamedNetwork;
 use super::{DeployArgs, files, with_stack_filter};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
@@ -12,7 +11,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use swarm_compose::{IMAGE_LABEL, Stack, StackNetwork, StackService};
 use swarm_types::validate::PREDEFINED_NETWORKS;
-use swarm_types::{LocalNodeState, NetworkCreated, PayloadSpec, RegistryAuth, SCOPE_SWARM, Service, ServiceSpec, Version};
+use swarm_types::{
+    LocalNodeState, NetworkCreate, NetworkCreated, PayloadSpec, RegistryAuth, SCOPE_SWARM, Service, ServiceSpec, TaskSpec, Version,
+};
 
 /// When to query the registry for an image's digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,15 +118,40 @@ async fn create_networks(networks: &[StackNetwork], stack: &str, cli: &Cli) -> C
     if networks.is_empty() {
         return Ok(());
     }
-    let deployed: Vec<NamedNetwork> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/networks", &[])).await?;
-    for network in networks.iter().filter(|network| deployed.iter().all(|other| other.name != network.name)) {
+    let deployed: Vec<NetworkCreate> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/networks", &[])).await?;
+    for network in networks {
+        if let Some(existing) = deployed.iter().find(|other| other.name == network.name) {
+            if !has_settings(existing, &network.create) {
+                warn(&format!("Ignoring the changed settings of network {}: remove the stack to create it again", network.name));
+            }
+            continue;
+        }
         print_line(&format!("Creating network {}", network.name))?;
         let mut create = network.create.clone();
         create.name.clone_from(&network.name);
         let created: CliResult<NetworkCreated> = cli.api.post("/networks/create", &create).await;
-        created.map_err(|failure| failure.context(&format!("failed to create network {}", network.name)))?;
+        let created = created.map_err(|failure| failure.context(&format!("failed to create network {}", network.name)))?;
+        if !created.warning.is_empty() {
+            warn(&format!("network {}: {}", network.name, created.warning));
+        }
     }
     Ok(())
+}
+
+/// Allows for the options and subnets that the managers add.
+fn has_settings(existing: &NetworkCreate, desired: &NetworkCreate) -> bool {
+    let flags = |network: &NetworkCreate| {
+        (
+            network.internal,
+            network.attachable,
+            network.enable_ipv6 == Some(true),
+            network.options.contains_key(swarm_types::OPTION_ENCRYPTED),
+        )
+    };
+    let subnets = |network: &NetworkCreate| Vec::from_iter(network.ipam.iter().flat_map(|ipam| &ipam.config).map(|c| c.subnet.clone()));
+    (&existing.driver, &existing.labels, flags(existing)) == (&desired.driver, &desired.labels, flags(desired))
+        && desired.options.iter().all(|(name, value)| existing.options.get(name) == Some(value))
+        && subnets(desired).iter().all(|subnet| subnets(existing).contains(subnet))
 }
 
 /// The fields of a secret or config that an update needs.
@@ -206,7 +232,7 @@ async fn store_service(
     let auth = auth.as_ref();
     let Some(stored) = deployed.get(&name) else {
         print_line(&format!("Creating service {name}"))?;
-        let warning = pin::pin(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
+        let warning = pin_image(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
         let response: CliResult<CreateResponse> = cli.api.post_with_auth("/services/create", spec, auth).await;
         let response = response.map_err(|failure| failure.context(&format!("failed to create service {name}")))?;
         response.warnings.into_iter().flatten().chain(warning).for_each(|warning| warn(&warning));
@@ -225,6 +251,14 @@ async fn store_service(
     Ok(stored.id.to_string())
 }
 
+/// Keeps the `platform` of the compose file, which the platforms of the image would replace.
+async fn pin_image(task: &mut TaskSpec, resolve: bool, auth: Option<&RegistryAuth>, cli: &Cli) -> Option<String> {
+    let chosen = task.placement.clone().filter(|placement| !placement.platforms.is_empty());
+    let warning = pin::pin(task, resolve, auth, cli).await;
+    task.placement = chosen.or(task.placement.take());
+    warning
+}
+
 /// Pins the image. If the image is unchanged and `resolve` allows it, reuses the deployed digest and platforms instead.
 async fn resolve_updated_image(
     spec: &mut ServiceSpec,
@@ -235,7 +269,7 @@ async fn resolve_updated_image(
 ) -> Option<String> {
     let same = before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL);
     if resolve == ResolveImage::Always || !same {
-        return pin::pin(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
+        return pin_image(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
     }
     let (kept, task) = (&before.task_template, &mut spec.task_template);
     if let (Some(kept), Some(container)) = (&kept.container_spec, &mut task.container_spec) {

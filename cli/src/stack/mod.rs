@@ -112,9 +112,10 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             let interpolate = !args.skip_interpolation.unwrap_or_default();
             let project = args.files.load(interpolate)?;
             let to_cli_error = |error: swarm_compose::ComposeError| CliError::new(error.to_string());
-            project.host_ip_warnings().map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
             let load_options = LoadOptions { interpolate, ..files::load_options(&[]) };
-            print(&project.to_yaml(&load_options).map_err(to_cli_error)?)
+            let text = project.to_yaml(&load_options).map_err(to_cli_error)?;
+            project.ignored_option_warnings(&load_options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
+            print(&text)
         }
         StackCommand::Deploy(args) => {
             let stack = check_name(invocation.one_arg(&args.stacks)?)?;

@@ -3,6 +3,9 @@
 //! The crate supports the v3 schema of `docker stack deploy` and the parts of the Compose Specification that apply to a cluster. No option
 //! is ignored silently: an option without effect causes a warning, and an option that is unsafe to ignore causes an error. The caller
 //! provides all access to files and environment variables.
+//!
+//! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
+//! ignores is therefore ignored here too, even if services support it.
 
 mod decode;
 pub mod env_file;
@@ -18,6 +21,7 @@ mod project;
 mod render;
 pub mod short;
 mod stack;
+mod words;
 mod yaml;
 
 pub use decode::decode_text;
@@ -27,3 +31,4 @@ pub use load::{Source, load};
 pub use options::{LoadOptions, ReadFile};
 pub use project::Project;
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, StackNetwork, StackService};
+pub use words::split_words;

@@ -92,7 +92,7 @@ fn pairs(node: &Node<'_>) -> Result<Value> {
 fn words(node: &Node<'_>) -> Result<Vec<String>> {
     match node.value {
         Value::Sequence(_) => node.texts(),
-        _ => shlex::split(&node.text()?).ok_or_else(|| node.invalid("invalid command line string")),
+        _ => crate::split_words(&node.text()?).ok_or_else(|| node.invalid("invalid command line string")),
     }
 }
 

@@ -13,7 +13,9 @@ const MINOR_MAX: u32 = 13;
 /// The sections in which variables are interpolated.
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 /// The valid top-level keys.
-const KEYS: [&str; 8] = ["version", "name", "include", "services", "networks", "volumes", "secrets", "configs"];
+const KEYS: [&str; 7] = ["version", "include", "services", "networks", "volumes", "secrets", "configs"];
+/// The top-level keys of the Compose Specification that have no effect. The command line names the stack.
+const IGNORED: [&str; 3] = ["jobs", "models", "name"];
 
 /// A normalized compose file.
 #[derive(Debug, Clone)]
@@ -32,11 +34,11 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
-    Node::new("(root)", &value).check_keys(&KEYS)?;
+    Node::new("(root)", &value).check_keys(&[&KEYS[..], &IGNORED].concat())?;
     let version = version(tree.get("version"))?;
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
     tree.remove("version");
-    tree.remove("name");
+    let ignored: Vec<&str> = IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
     for section in SECTIONS {
         let mut part = tree.remove(section).filter(|part| !part.is_null()).unwrap_or_else(|| Mapping::new().into());
         if !part.is_mapping() {
@@ -53,7 +55,9 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
     if let (Some(include), Some(lookup)) = (tree.get_mut("include"), lookup) {
         interpolate("include", include, lookup)?;
     }
-    let warnings = has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")).into_iter().collect();
+    let mut warnings: Vec<String> =
+        has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")).into_iter().collect();
+    warnings.extend((!ignored.is_empty()).then(|| format!("Ignoring unsupported top-level options in {file}: {}", ignored.join(", "))));
     Ok(Document { version, tree, warnings })
 }
 

@@ -34,7 +34,7 @@ impl Project {
     }
 
     /// Returns a warning for each port with a host IP, because published ports listen on all addresses.
-    pub fn host_ip_warnings(&self) -> Result<Vec<String>, ComposeError> {
+    pub(crate) fn host_ip_warnings(&self) -> Result<Vec<String>, ComposeError> {
         let mut warnings = Vec::new();
         for service in Node::new("services", self.tree.get("services").unwrap_or(&Value::Null)).entries()?.values() {
             for port in service.get("ports").map_or_else(|| Ok(Vec::new()), |ports| ports.items())? {

@@ -49,7 +49,7 @@ services:
     environment: {A: own, B: 2, D: null}
     env_file: web.env
     ports: ["8080:80", {target: 53, published: "5300", protocol: udp, mode: host}]
-    volumes: ["data:/data:ro", "./conf:/etc/conf", "~/x:/x", {type: tmpfs, target: /t, tmpfs: {size: 64m, mode: 01777}}]
+    volumes: ["data:/data:ro", "./conf:/etc/conf", "~/x:/x", {type: tmpfs, target: /t, tmpfs: {size: 64m}}]
     networks:
       front: {aliases: [www]}
       outer:
@@ -62,7 +62,6 @@ services:
     logging: {driver: json-file, options: {max-size: 1m}}
     stop_grace_period: 1m
     sysctls: [net.core.somaxconn=10]
-    security_opt: ["no-new-privileges:true"]
     labels: {c: d}
     deploy:
       replicas: "3"
@@ -101,7 +100,7 @@ fn service_options_are_converted() {
         r#"{"Type":"volume","Source":"s_data","Target":"/data","ReadOnly":true,"VolumeOptions":{"Labels":{"com.docker.stack.namespace":"s","v":"w"},"DriverConfig":{"Name":"nfs"}}}"#,
         r#"{"Type":"bind","Source":"/app/conf","Target":"/etc/conf"}"#,
         r#"{"Type":"bind","Source":"/root/x","Target":"/x"}"#,
-        r#"{"Type":"tmpfs","Target":"/t","TmpfsOptions":{"SizeBytes":67108864,"Mode":1023}}"#,
+        r#"{"Type":"tmpfs","Target":"/t","TmpfsOptions":{"SizeBytes":67108864}}"#,
         r#""StopGracePeriod":60000000000"#,
         r#""Healthcheck":{"Test":["CMD-SHELL","curl -f localhost"],"Interval":5000000000,"Retries":2}"#,
         r#""Hosts":["10.0.0.1 db"]"#,
@@ -118,7 +117,6 @@ fn service_options_are_converted() {
         r#""Mode":{"Replicated":{"Replicas":3}}"#,
         r#""UpdateConfig":{"Parallelism":2,"FailureAction":"rollback","MaxFailureRatio":0.5,"Order":"start-first"}"#,
         r#""EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"udp","TargetPort":53,"PublishedPort":5300,"PublishMode":"host"},{"Protocol":"tcp","TargetPort":80,"PublishedPort":8080,"PublishMode":"ingress"}]}"#,
-        r#""Privileges":{"NoNewPrivileges":true}"#,
     ] {
         assert!(json.contains(part), "{part}\nis not in\n{json}");
     }
@@ -216,31 +214,36 @@ fn rendered_file_resolves_variables_and_paths() {
 }
 
 #[test]
-fn host_mode_is_an_attachment() {
-    let stack = stack("services: {a: {image: x, network_mode: host}}").expect("the compose file is valid");
-    assert!(serde_json_of(&stack.services[0].spec.task_template).contains(r#""Networks":[{"Target":"host"}]"#));
-    assert!(stack.networks.is_empty() && stack.warnings.is_empty());
+fn options_that_docker_ignores_change_no_spec_and_are_named() {
+    let of = |keys: &str| stack(&format!("services: {{a: {{image: x, {keys}}}}}")).expect("the compose file is valid");
+    let (bind, tmpfs, volume) = ("type: bind, source: /a, target: /a", "type: tmpfs, target: /a", "type: volume, target: /a");
+    let mount = |fields: &str, options: &str| format!("volumes: [{{{fields}, {options}}}]");
+    for (keys, plain, name) in [
+        ("tmpfs: /a".to_owned(), String::new(), "tmpfs"),
+        ("network_mode: host".to_owned(), String::new(), "network_mode"),
+        ("security_opt: [no-new-privileges]".to_owned(), String::new(), "security_opt"),
+        ("oom_score_adj: 3".to_owned(), String::new(), "oom_score_adj"),
+        ("pre_start: [{command: a}]".to_owned(), String::new(), "pre_start"),
+        ("scale: 2, deploy: {replicas: 3}".to_owned(), "deploy: {replicas: 3}".to_owned(), "scale"),
+        (mount(bind, "bind: {create_host_path: true}"), mount(bind, ""), "volumes.bind.create_host_path"),
+        (mount(bind, "bind: {recursive: disabled}"), mount(bind, ""), "volumes.bind.recursive"),
+        (mount(tmpfs, "tmpfs: {size: 9, mode: 0700}"), mount(tmpfs, "tmpfs: {size: 9}"), "volumes.tmpfs.mode"),
+        (mount(volume, "volume: {nocopy: true}"), mount(volume, ""), "volumes.volume.nocopy"),
+    ] {
+        assert_eq!(of(&keys).services[0].spec, of(&plain).services[0].spec, "{keys}");
+        assert_eq!(of(&keys).warnings[0], format!("Ignoring unsupported options: {name}\n"));
+    }
 }
 
 #[test]
-fn host_mode_drops_routing_mesh_ports() {
-    let text = "services: {a: {image: x, network_mode: host, ports: ['80:80', {target: 53, published: 53, mode: host}]}}";
-    let stack = stack(text).expect("the compose file is valid");
+fn an_incomplete_project_has_warnings_too() {
+    let text = "name: n\nmodels: {m: {model: x}}\nservices: {a: {tmpfs: /a}}\nvolumes: {v: {external: true, driver: nfs}}";
+    let warnings = with(&[text], |project, options| project.ignored_option_warnings(options)).expect("loads").expect("is valid");
     assert_eq!(
-        serde_json_of(&stack.services[0].spec.endpoint_spec),
-        r#"{"Ports":[{"Protocol":"tcp","TargetPort":53,"PublishedPort":53,"PublishMode":"host"}]}"#
+        warnings[..2],
+        ["Ignoring unsupported top-level options in 0.yml: models, name", "Ignoring unsupported options: tmpfs, volumes.v.driver\n"]
     );
-    assert_eq!(stack.warnings, ["service a: ignoring ports, as the routing mesh does not reach containers with network_mode host"]);
-}
-
-#[test]
-fn unknown_tmpfs_options_are_only_warnings() {
-    let text = "services: {a: {image: x, tmpfs: ['/a:rw,noexec,nosuid,nodev,size=1m,mode=700', '/b:exec', '/c:uid=1000,gid=1000']}}";
-    let stack = stack(text).expect("the compose file is valid");
-    let mounts = serde_json_of(&stack.services[0].spec.task_template);
-    let expected = r#""Mounts":[{"Type":"tmpfs","Target":"/a","TmpfsOptions":{"SizeBytes":1048576,"Mode":448}},{"Type":"tmpfs","Target":"/b"},{"Type":"tmpfs","Target":"/c"}]"#;
-    assert!(mounts.contains(expected), "{mounts}");
-    assert_eq!(stack.warnings, ["Ignoring unsupported options: tmpfs.exec, tmpfs.gid, tmpfs.uid\n"]);
+    assert!(warnings[2].contains("type: tmpfs"), "{warnings:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Defines the planner's defaults and inserts them into specs.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_types::{FailureAction, Nanos, Privileges, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder};
 
 /// The time between the stop signal and SIGKILL.
@@ -62,8 +62,35 @@ pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
     if let Some(container) = &mut template.container_spec {
         // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.
         container.privileges.take_if(|privileges| *privileges == Privileges::default());
+        // The clients order these lists differently. The engine mounts parent directories first, whatever the order.
+        container.mounts.sort_by(|one, other| one.target.cmp(&other.target));
+        container.secrets.sort_by_key(|secret| secret.file.as_ref().map(|file| file.name.clone()));
+        container.configs.sort_by_key(|config| config.file.as_ref().map(|file| file.name.clone()));
+        container.ulimits.sort_by(|one, other| one.name.cmp(&other.name));
+        for mount in &mut container.mounts {
+            drop_default(&mut mount.bind_options);
+            drop_default(&mut mount.volume_options);
+            drop_default(&mut mount.tmpfs_options);
+        }
+        // The docker CLI repeats an entry that two stack files have.
+        drop_repetitions(&mut container.hosts);
+        let dns = container.dns_config.get_or_insert_default();
+        drop_repetitions(&mut dns.nameservers);
+        drop_repetitions(&mut dns.search);
     }
+    let resources = template.resources.get_or_insert_default();
+    drop_default(&mut resources.limits);
+    drop_default(&mut resources.reservations);
     template
+}
+
+fn drop_default<T: Default + PartialEq>(field: &mut Option<T>) {
+    field.take_if(|value| *value == T::default());
+}
+
+fn drop_repetitions(list: &mut Vec<String>) {
+    let mut earlier = BTreeSet::new();
+    list.retain(|entry| earlier.insert(entry.clone()));
 }
 
 fn nanos(span: Duration) -> Nanos {

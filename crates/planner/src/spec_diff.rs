@@ -3,7 +3,7 @@
 use crate::{defaults::normalized, template::Template};
 use std::sync::Arc;
 use swarm_state::{State, Task};
-use swarm_types::{SharedSpec, TaskSpec};
+use swarm_types::{EndpointMode, PublishMode, SharedSpec, TaskSpec};
 
 /// Whether an update would keep the task. The tasks of a deleted service are not up to date.
 #[must_use]
@@ -37,7 +37,15 @@ pub(crate) enum SpecDiff {
 
 impl SpecDiff {
     pub(crate) fn of(old: &SharedSpec, new: &SharedSpec) -> Self {
-        let ports = |spec: &SharedSpec| spec.endpoint.clone().unwrap_or_default();
+        let ports = |spec: &SharedSpec| {
+            let mut endpoint = spec.endpoint.clone().unwrap_or_default();
+            // Each version of the docker CLI orders the ports of a stack in its own way.
+            endpoint
+                .ports
+                .sort_by_key(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode == PublishMode::Host));
+            endpoint.mode.get_or_insert(EndpointMode::Vip);
+            endpoint
+        };
         if ports(old) != ports(new) {
             return Self::Different;
         }

@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::node::Node;
 use std::collections::BTreeMap;
 use swarm_types::capabilities;
-use swarm_types::{AppArmorOpts, ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, SeccompOpts, Ulimit};
+use swarm_types::{ContainerSpec, CredentialSpec, DnsConfig, Driver, HealthConfig, Nanos, Privileges, Ulimit};
 
 pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ContainerSpec> {
     let text = |key: &str| node.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
@@ -16,6 +16,7 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
     let mut hosts = Vec::new();
     for host in texts("extra_hosts")? {
         let (name, ip) = host.split_once(':').ok_or_else(|| node.invalid(format!("bad format for extra_hosts: {host:?}")))?;
+        let ip = ip.strip_prefix('[').and_then(|ip| ip.strip_suffix(']')).unwrap_or(ip);
         hosts.push(format!("{ip} {name}"));
     }
     let labels = node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
@@ -47,7 +48,7 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
         capability_add,
         capability_drop,
         ulimits: ulimits(node)?,
-        oom_score_adj: node.get("oom_score_adj").map(|node| node.integer()).transpose()?.unwrap_or_default(),
+        oom_score_adj: 0,
     })
 }
 
@@ -101,53 +102,13 @@ pub(super) fn log_driver(node: &Node<'_>) -> Result<Option<Driver>> {
     }))
 }
 
-/// A parsed `security_opt` entry.
-enum SecurityOption {
-    NoNewPrivileges(bool),
-    Seccomp(String),
-    AppArmor(String),
-    Unknown,
-}
-
-fn security(option: &str) -> SecurityOption {
-    let (key, value) = option.split_once([':', '=']).unwrap_or((option, "true"));
-    match (key, value) {
-        ("no-new-privileges", value) => SecurityOption::NoNewPrivileges(value != "false"),
-        ("seccomp", "unconfined") => SecurityOption::Seccomp("unconfined".into()),
-        ("apparmor", "unconfined") => SecurityOption::AppArmor("disabled".into()),
-        _ => SecurityOption::Unknown,
-    }
-}
-
-fn security_options(node: &Node<'_>) -> Result<Vec<(String, SecurityOption)>> {
-    let options = node.get("security_opt").map_or_else(|| Ok(Vec::new()), |node| node.texts())?;
-    Ok(options.into_iter().map(|option| (option.clone(), security(&option))).collect())
-}
-
-/// Returns `security_opt` if it has an entry that services do not support.
-pub(super) fn ignored_keys(node: &Node<'_>) -> Result<Vec<String>> {
-    let any = security_options(node)?.iter().any(|(_, known)| matches!(known, SecurityOption::Unknown));
-    Ok(any.then(|| "security_opt".to_owned()).into_iter().collect())
-}
-
 fn privileges(node: &Node<'_>) -> Result<Option<Privileges>> {
-    let mut privileges = Privileges::default();
-    for (_, option) in security_options(node)? {
-        match option {
-            SecurityOption::NoNewPrivileges(on) => privileges.no_new_privileges = on,
-            SecurityOption::Seccomp(mode) => privileges.seccomp = Some(SeccompOpts { mode, ..SeccompOpts::default() }),
-            SecurityOption::AppArmor(mode) => privileges.app_armor = Some(AppArmorOpts { mode }),
-            SecurityOption::Unknown => {}
-        }
+    let Some(credentials) = node.get("credential_spec") else { return Ok(None) };
+    credentials.check_keys(&["config", "file", "registry"])?;
+    let text = |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
+    let spec = CredentialSpec { config: text("config")?, file: text("file")?, registry: text("registry")? };
+    if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count() != 1 {
+        return Err(credentials.invalid("must have exactly one of config, file and registry"));
     }
-    if let Some(credentials) = node.get("credential_spec") {
-        credentials.check_keys(&["config", "file", "registry"])?;
-        let text = |key: &str| credentials.get(key).map_or_else(|| Ok(String::new()), |node| node.text());
-        let spec = CredentialSpec { config: text("config")?, file: text("file")?, registry: text("registry")? };
-        if [&spec.config, &spec.file, &spec.registry].iter().filter(|text| !text.is_empty()).count() != 1 {
-            return Err(credentials.invalid("must have exactly one of config, file and registry"));
-        }
-        privileges.credential_spec = Some(spec);
-    }
-    Ok((privileges != Privileges::default()).then_some(privileges))
+    Ok(Some(Privileges { credential_spec: Some(spec), ..Privileges::default() }))
 }

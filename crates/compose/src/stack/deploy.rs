@@ -29,8 +29,22 @@ pub(super) fn check_keys(deploy: &Node<'_>) -> Result<()> {
 pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
-    let reservations = resources.and_then(|resources| resources.get("reservations"));
-    let mut ignored = reservations.map(|node| node.present_keys("deploy.resources.reservations", &["devices", "pids"])).unwrap_or_default();
+    let [limits, reservations] = ["limits", "reservations"].map(|key| resources.as_ref().and_then(|resources| resources.get(key)));
+    let mut ignored =
+        Vec::from_iter(reservations.iter().flat_map(|node| node.present_keys("deploy.resources.reservations", &["devices", "pids"])));
+    for (legacy, part, key) in [
+        ("scale", &deploy, "replicas"),
+        ("cpus", &limits, "cpus"),
+        ("mem_limit", &limits, "memory"),
+        ("pids_limit", &limits, "pids"),
+        ("mem_reservation", &reservations, "memory"),
+    ] {
+        let is_overridden = service.get(legacy).is_some() && part.as_ref().is_some_and(|part| part.get(key).is_some());
+        ignored.extend(is_overridden.then(|| legacy.to_owned()));
+    }
+    // Nodes report no variant of their architecture.
+    let platform = service.get("platform").map(|node| node.text()).transpose()?.unwrap_or_default();
+    ignored.extend(platform.splitn(3, '/').nth(2).map(|variant| format!("platform.{variant}")));
     // `max_concurrent` applies only to replicated jobs.
     let is_job =
         deploy.as_ref().and_then(|deploy| deploy.get("mode")).is_some_and(|mode| mode.text().is_ok_and(|mode| mode == "replicated-job"));

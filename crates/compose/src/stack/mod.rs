@@ -46,13 +46,8 @@ pub struct StackService {
 impl Project {
     /// Converts the project into the stack `namespace`.
     pub fn stack(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
-        let mut sections = BTreeMap::new();
-        for name in ["services", "networks", "volumes", "secrets", "configs"] {
-            let section = self.tree.get(name).unwrap_or(&Value::Null);
-            sections.insert(name, Node::new(name, section).entries()?);
-        }
-        let context = StackContext { namespace, sections, project: self, load_options };
-        let warnings = unsupported::check(&context)?;
+        let context = self.context(namespace, load_options)?;
+        unsupported::check(&context)?;
         let mut services = Vec::new();
         for (key, node) in context.section("services") {
             services.push(StackService { key: key.clone(), spec: service::spec(&context, key, node)? });
@@ -64,7 +59,21 @@ impl Project {
             secrets: payloads::for_stack(&context, payloads::SECRETS)?,
             configs: payloads::for_stack(&context, payloads::CONFIGS)?,
             services,
-            warnings,
+            warnings: unsupported::warnings(&context)?,
         })
+    }
+
+    /// Returns the [`Stack::warnings`], also for a project that is not complete enough for a stack.
+    pub fn ignored_option_warnings(&self, load_options: &LoadOptions<'_>) -> Result<Vec<String>> {
+        unsupported::warnings(&self.context("", load_options)?)
+    }
+
+    fn context<'a>(&'a self, namespace: &'a str, load_options: &'a LoadOptions<'a>) -> Result<StackContext<'a>> {
+        let mut sections = BTreeMap::new();
+        for name in ["services", "networks", "volumes", "secrets", "configs"] {
+            let section = self.tree.get(name).unwrap_or(&Value::Null);
+            sections.insert(name, Node::new(name, section).entries()?);
+        }
+        Ok(StackContext { namespace, sections, project: self, load_options })
     }
 }

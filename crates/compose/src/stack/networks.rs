@@ -25,12 +25,6 @@ fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>
     Ok(service.get("networks").map(|networks| networks.entries()).transpose()?.unwrap_or_default())
 }
 
-/// Returns `network_mode` if it is `host` or `none`. The service then has no other network.
-pub(super) fn predefined_mode(service: &Node<'_>) -> Result<Option<String>> {
-    let mode = service.get("network_mode").map(|mode| mode.text()).transpose()?;
-    Ok(mode.filter(|mode| mode == "host" || mode == "none"))
-}
-
 /// Returns the attachment options that have no effect.
 pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     Ok(network_settings(service)?.values().flat_map(|node| node.present_keys("networks", &IGNORED)).collect())
@@ -38,9 +32,6 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
 
 /// Returns the service's attachments, sorted by network name.
 pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
-    if let Some(target) = predefined_mode(service)? {
-        return Ok(vec![NetworkAttachmentConfig { target, ..NetworkAttachmentConfig::default() }]);
-    }
     let used = network_settings(service)?;
     if used.is_empty() {
         let target =
@@ -75,9 +66,6 @@ fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: 
 pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>, Vec<String>)> {
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
-        if predefined_mode(service)?.is_some() {
-            continue;
-        }
         let used = network_settings(service)?;
         if used.is_empty() {
             names.insert(DEFAULT.to_owned());

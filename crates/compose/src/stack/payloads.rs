@@ -79,8 +79,8 @@ fn references(context: &StackContext<'_>, kind: PayloadKind, service: &str, node
             name: context.name_of(&source, object)?,
             file: FileTarget {
                 name: text("target")?.filter(|target| !target.is_empty()).unwrap_or(source),
-                uid: text("uid")?.unwrap_or_else(|| "0".into()),
-                gid: text("gid")?.unwrap_or_else(|| "0".into()),
+                uid: text("uid")?.filter(|id| !id.is_empty()).unwrap_or_else(|| "0".into()),
+                gid: text("gid")?.filter(|id| !id.is_empty()).unwrap_or_else(|| "0".into()),
                 mode: item.get("mode").map_or(Ok(MODE), |mode| mode.mode())?,
             },
         });

@@ -6,7 +6,7 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
-use swarm_types::{EndpointMode, EndpointSpec, PortConfig, PublishMode, ServiceSpec, TaskSpec};
+use swarm_types::{EndpointMode, EndpointSpec, PortConfig, ServiceSpec, TaskSpec};
 
 pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
@@ -43,22 +43,10 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     Ok(ports.iter().flat_map(|port| port.present_keys("ports", &["app_protocol"])).collect())
 }
 
-/// Returns a warning if [`endpoint`] drops ports.
-pub(super) fn dropped_ports_warning(key: &str, service: &Node<'_>) -> Result<Option<String>> {
-    let Some(mode) = networks::predefined_mode(service)? else { return Ok(None) };
-    let any = ports(service)?.iter().any(|port| port.publish_mode == PublishMode::Ingress);
-    Ok(any.then(|| format!("service {key}: ignoring ports, as the routing mesh does not reach containers with network_mode {mode}")))
-}
-
 fn endpoint(node: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<EndpointSpec> {
     let mode = deploy.and_then(|deploy| deploy.get("endpoint_mode"));
     let mode = mode.map(|mode| mode.text()?.to_lowercase().parse::<EndpointMode>().map_err(|error| mode.invalid(error.to_string())));
     let mut ports = ports(node)?;
-    if networks::predefined_mode(node)?.is_some() {
-        // The daemon would reject routing mesh ports halfway through the deployment. Host ports stay, because they keep the tasks on
-        // different nodes.
-        ports.retain(|port| port.publish_mode == PublishMode::Host);
-    }
     ports.sort_by_key(|port| port.published_port);
     Ok(EndpointSpec { mode: mode.transpose()?, ports })
 }

@@ -24,7 +24,6 @@ const SUPPORTED: &[&str] = &[
     "user",
     "group_add",
     "volumes",
-    "tmpfs",
     "stop_grace_period",
     "stop_signal",
     "tty",
@@ -39,7 +38,6 @@ const SUPPORTED: &[&str] = &[
     "cap_add",
     "cap_drop",
     "ulimits",
-    "oom_score_adj",
     "logging",
     "networks",
     "ports",
@@ -82,8 +80,10 @@ const IGNORED: &[&str] = &[
     "models",
     "network_mode",
     "oom_kill_disable",
+    "oom_score_adj",
     "pid",
     "post_start",
+    "pre_start",
     "pre_stop",
     "privileged",
     "provider",
@@ -94,9 +94,16 @@ const IGNORED: &[&str] = &[
     "security_opt",
     "shm_size",
     "storage_opt",
+    "tmpfs",
     "use_api_socket",
     "userns_mode",
     "uts",
+];
+
+/// The ignored keys for which `docker stack deploy` and this crate have another notation.
+const ALTERNATIVES: &[(&str, &str)] = &[
+    ("network_mode", "For `host` or `none`, attach the service to a network with `external: true` and that `name`."),
+    ("tmpfs", "Add an entry with `type: tmpfs` and a `target` to the `volumes` of the service."),
 ];
 
 /// Obsolete keys without effect, each with an explanation.
@@ -130,53 +137,63 @@ pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
     service.get("deploy").map_or(Ok(()), |deploy| super::deploy::check_keys(&deploy))
 }
 
-/// Checks the keys of all services and returns the warnings.
-pub(super) fn check(context: &StackContext<'_>) -> Result<Vec<String>> {
-    let (mut ignored, mut deprecated, mut forbidden) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+/// Checks the keys of all services.
+pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
     for (key, service) in context.section("services") {
         check_service_keys(service)?;
         if service.get("image").is_none() {
             return Err(ComposeError::Image { service: key.clone(), reason: "no image specified".into() });
         }
-        let network_mode = super::networks::predefined_mode(service)?.is_some();
-        let has = |key: &&str| service.get(key).is_some();
-        ignored.extend(
-            IGNORED
-                .iter()
-                .copied()
-                .filter(has)
-                .filter(|key| match *key {
-                    "network_mode" => !network_mode,
-                    "security_opt" => false,
-                    _ => true,
-                })
-                .map(str::to_owned),
-        );
-        ignored.extend(super::container::ignored_keys(service)?);
+    }
+    let keys = explain(context, FORBIDDEN);
+    if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
+}
+
+/// Names all options without effect.
+pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
+    let mut ignored = BTreeSet::from_iter(ignored_object_keys(context)?);
+    for service in context.section("services").values() {
+        ignored.extend(IGNORED.iter().filter(|key| service.get(key).is_some()).map(|key| (*key).to_owned()));
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(service)?);
         ignored.extend(super::service::ignored_keys(service)?);
-        deprecated.extend(DEPRECATED.iter().filter(|(key, _)| has(key)));
-        forbidden.extend(FORBIDDEN.iter().filter(|(key, _)| has(key)));
-    }
-    if !forbidden.is_empty() {
-        return Err(ComposeError::Forbidden { keys: forbidden.into_iter().map(|(key, reason)| format!("{key}: {reason}")).collect() });
     }
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
         warnings.push(format!("Ignoring unsupported options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
+    warnings.extend(explain(context, ALTERNATIVES));
+    let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
-        let lines: Vec<String> = deprecated.into_iter().map(|(key, reason)| format!("{key}: {reason}")).collect();
-        warnings.push(format!("Ignoring deprecated options:\n\n{}\n", lines.join("\n")));
-    }
-    for (key, service) in context.section("services") {
-        warnings.extend(super::service::dropped_ports_warning(key, service)?);
+        warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
     }
     warnings.extend(context.project.host_ip_warnings()?);
     warnings.extend(external_name_warnings(context)?);
     Ok(warnings)
+}
+
+/// Returns `KEY: TEXT` for each key of the table that a service has.
+fn explain(context: &StackContext<'_>, table: &[(&str, &str)]) -> Vec<String> {
+    let is_used = |key: &str| context.section("services").values().any(|service| service.get(key).is_some());
+    table.iter().filter(|(key, _)| is_used(key)).map(|(key, text)| format!("{key}: {text}")).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Returns the settings of external objects, and the sources of a secret or config after its first one.
+fn ignored_object_keys(context: &StackContext<'_>) -> Result<Vec<String>> {
+    let mut ignored = Vec::new();
+    for section in ["networks", "volumes", "secrets", "configs"] {
+        for (name, object) in context.section(section) {
+            let path = format!("{section}.{name}");
+            if external(object)?.is_some() {
+                let keys = object.entries()?.into_keys().filter(|key| key != "name" && key != "external" && !key.starts_with("x-"));
+                ignored.extend(keys.map(|key| format!("{path}.{key}")));
+            } else {
+                ignored.extend(object.present_keys(&path, &["file", "content", "environment"]).into_iter().skip(1));
+            }
+        }
+    }
+    Ok(ignored)
 }
 
 /// Returns a warning for each deprecated `external.name`.
