@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::process::Command;
-use swarm_testkit::{Cluster, Output, SLEEP, run, run_with_input};
+use swarm_testkit::{BUSYBOX, Cluster, Output, SLEEP, run, run_with_input};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, remove, swarm, update, wait_for_container, wait_for_replacement};
 use swarm_tests::{TIMEOUT, expect_daemon_error, expect_stderr, expect_stdout};
@@ -126,6 +126,35 @@ fn services_get_files_in_memory(cluster: &Cluster) -> Result<()> {
     expect_no_plaintext_on_disk(cluster)
 }
 
+fn only_the_task_reads_its_files(cluster: &Cluster) -> Result<()> {
+    create(
+        cluster,
+        &format!(
+            "--name source --constraint node.role==worker --secret key --config plain --mount source=shared,target=/data --restart-delay 0s {SLEEP}"
+        ),
+    )?;
+    let source = wait_for_container(cluster, "source")?;
+    source.exec(cluster, &["touch", "/data/file"])?;
+    let (id, host) = (source.id()?, cluster.host(source.host));
+    let sh = |script: String| run(crate::remote_access::shell(cluster, source.host, &script)?);
+    let sidecar = format!("$DOCKER run --rm --network none --volumes-from {id}:ro {BUSYBOX} sh -c");
+    expect_stdout(sh(format!("{sidecar} 'exec 2>/dev/null; touch /data/new; ls /data /plain /run/secrets || true'"))?, "/data:\nfile")?;
+    let reads = format!(
+        "{sidecar} 'cat /run/secrets/key /plain 2>/dev/null || ls /data'; $DOCKER cp {id}:/run - >run.tar; grep -c {SECRET} run.tar || true"
+    );
+    for url in [cluster.agent(source.host).url(), host.docker_url()] {
+        expect_stdout(sh(format!("export DOCKER_HOST={url}; {reads}"))?, "file\n0")?;
+    }
+    expect_stdout(sh(format!("$DOCKER export {id} | grep -c {SECRET} || true"))?, "0")?;
+    // The agent misses this restart, which gives the container no contents.
+    cluster.agent(source.host).kill()?;
+    host.docker(&["restart", "--time", "0", &id])?.ok()?;
+    cluster.agent(source.host).start_again()?;
+    let replacement = wait_for_replacement(cluster, "source", &source)?;
+    ensure!(replacement.exec(cluster, &["cat", "/run/secrets/key"])? == SECRET);
+    remove(cluster, &["source"])
+}
+
 /// The tasks that have files in memory on a host.
 fn files(cluster: &Cluster, number: u8) -> Result<Vec<String>> {
     let directory = cluster.agent(number).state_dir().join("files");
@@ -220,6 +249,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("contents", only_configs_show_their_contents),
     ("sizes", sizes_have_bounds),
     ("files of services", services_get_files_in_memory),
+    ("--volumes-from, cp and export", only_the_task_reads_its_files),
     ("in use", objects_in_use_cannot_be_removed),
     ("docker service create", the_docker_client_attaches_them),
     ("a restarted agent", a_restarted_agent_leaves_tasks_alone_and_gets_secrets_again),

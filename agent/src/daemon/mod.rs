@@ -147,6 +147,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         critical_loops.push(loops.spawn(metrics::serve(listener, Arc::clone(&metrics), paths.manager_socket.clone(), stop.clone())));
     }
     let (streams_tx, streams_rx) = mpsc::channel(1);
+    let task_files = executor.task_files();
     let host = HostContext {
         metrics,
         streams_tx,
@@ -165,6 +166,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone())
         .with_networks(networks)
         .with_doctor(doctor)
+        .with_task_files(task_files)
         .with_images(images);
     critical_loops.push(loops.spawn(serve_node_streams(streams_rx, gateway.clone(), stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {

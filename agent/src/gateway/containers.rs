@@ -49,6 +49,7 @@ impl Gateway {
             // The engine reports the error.
             return Ok(relay(self.fetch_from_engine(Method::POST, target, bytes).await?));
         };
+        let bytes = if self.resolve_volumes_from(&mut config).await? { config.to_string().into() } else { bytes };
         let mut reservations = Vec::new();
         let mut found = Vec::new();
         for requested in networks_of(&config) {

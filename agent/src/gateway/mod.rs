@@ -45,9 +45,11 @@ mod status;
 mod survey;
 mod target;
 mod task_containers;
+mod task_start;
 mod tls;
 pub mod version;
 mod volume_placeholder;
+mod volumes_from;
 mod write_batcher;
 
 pub use engine::{Engine, EngineInfo};
@@ -58,6 +60,7 @@ use crate::error_chain::chain;
 use crate::{
     backend::BackendError,
     doctor::Doctor,
+    executor::docker::TaskFiles,
     images::Images,
     membership::{ManagerView, Membership},
     network::Networks,
@@ -93,6 +96,7 @@ pub struct Gateway {
     networks: Option<Networks>,
     doctor: Option<Arc<Doctor>>,
     images: Option<Images>,
+    task_files: Option<TaskFiles>,
     /// The cluster socket places one container at a time, so that each placement sees the ones before it.
     placement_lock: Arc<tokio::sync::Mutex<Option<LastSurvey>>>,
     /// Whether the last network query found the cluster without a leader.
@@ -132,6 +136,7 @@ impl Gateway {
             networks: None,
             doctor: None,
             images: None,
+            task_files: None,
             placement_lock: Arc::default(),
             is_leaderless: Arc::default(),
             upgrades: TaskTracker::new(),
@@ -151,6 +156,10 @@ impl Gateway {
 
     pub(crate) fn with_doctor(self, doctor: Arc<Doctor>) -> Self {
         Self { doctor: Some(doctor), ..self }
+    }
+
+    pub(crate) fn with_task_files(self, task_files: Option<TaskFiles>) -> Self {
+        Self { task_files, ..self }
     }
 
     pub(crate) fn with_images(self, images: Images) -> Self {
@@ -213,6 +222,7 @@ impl Gateway {
             Route::NetworkConnect => self.connect_container(request, target).await,
             Route::NetworkDisconnect => self.disconnect_container(request, target).await,
             Route::ContainerCreate => self.create_container(request, target).await,
+            Route::ContainerStart => self.start_container(request, target).await,
             Route::Containers => self.list_containers(target).await.map(relay),
             Route::Container => self.inspect_container(target).await.map(relay),
             Route::Commit => self.commit_container(request, target).await,

@@ -15,6 +15,8 @@ pub enum Route {
     NetworkConnect,
     NetworkDisconnect,
     ContainerCreate,
+    /// Starts or restarts one container.
+    ContainerStart,
     Containers,
     /// Inspects one container.
     Container,
@@ -66,6 +68,7 @@ pub fn route(method: &Method, path: &str) -> Route {
         "/commit" if *method == Method::POST => Route::Commit,
         "/system/df" if *method == Method::GET => Route::DiskUsage,
         path if path.starts_with("/containers/") && path.ends_with("/json") && *method == Method::GET => Route::Container,
+        path if started_container(path).is_some() && *method == Method::POST => Route::ContainerStart,
         path if path.starts_with("/distribution/") && *method == Method::GET => Route::Distribution,
         path if path.starts_with("/services/") && path.ends_with("/update") && *method == Method::POST => Route::ServiceUpdate,
         path if network_of(path, "connect").is_some() && *method == Method::POST => Route::NetworkConnect,
@@ -86,6 +89,12 @@ fn is_network(path: &str) -> bool {
 pub(super) fn is_raw_stream(path: &str) -> bool {
     let mut segments = path.rsplit('/');
     matches!((segments.next(), segments.nth(1)), (Some("attach"), Some("containers")) | (Some("start"), Some("exec")))
+}
+
+/// Returns the name of `/containers/{name}/start` and `/containers/{name}/restart`.
+pub(super) fn started_container(path: &str) -> Option<&str> {
+    let (name, action) = path.strip_prefix("/containers/")?.rsplit_once('/')?;
+    ["start", "restart"].contains(&action).then_some(name)
 }
 
 /// Returns the id of `/networks/{id}/{action}`.

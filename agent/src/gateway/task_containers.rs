@@ -89,7 +89,7 @@ fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
 fn hide_agent_mounts(parent: &mut Value, task: &Value) {
     let Some(mounts) = parent.get_mut("Mounts").and_then(Value::as_array_mut) else { return };
     mounts.retain(|mount| match mount["Source"].as_str().unwrap_or_default().split('/').collect::<Vec<_>>()[..] {
-        [.., "files", directory, _] if *task == directory => false,
+        [.., "files", directory, _] | [.., "files", directory, _, _] if *task == directory => false,
         [.., "resolvers", name] if name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') => {
             mount["Destination"] != RESOLV_CONF && mount["Target"] != RESOLV_CONF
         }

@@ -2,14 +2,21 @@
 //!
 //! The contents never reach a disk. The agent mounts the tmpfs before it writes the first file, and disables swapping for it if the kernel
 //! supports that.
+//!
+//! The engine mounts the source of a bind again for `--volumes-from` and `docker cp`, which would reveal the contents. The sources
+//! therefore lead through a symbolic link, which points at the contents only while the agent starts the task's container. At other times
+//! it points at *stand-ins*. They are sockets, so that a program fails to open them instead of running with an empty password.
 
 use super::super::{ExecutorError, TaskFile};
 use bollard::models::{Mount, MountType};
-use nix::unistd::{Gid, Uid, chown};
+use nix::{
+    sys::stat::{Mode, SFlag, mknod},
+    unistd::{Gid, Uid, chown},
+};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -17,26 +24,94 @@ use swarm_pki::tmpfs;
 use swarm_types::TaskId;
 
 const TEMP_EXTENSION: &str = "new";
+/// The entries of a task's directory.
+const CONTENTS: &str = "contents";
+const STAND_INS: &str = "stand-ins";
+const LINK: &str = "current";
 
 #[derive(Debug, Clone)]
-pub(super) struct TaskFiles {
+pub(crate) struct TaskFiles {
     root: PathBuf,
     /// The tasks whose files this process wrote and has not removed. The lock also guards the directory, so that a write never races with
     /// an unmount or with the cleanup of stale files.
     written: Arc<Mutex<BTreeSet<TaskId>>>,
+    /// The lock also guards the links.
+    starts: Arc<Mutex<Starts>>,
+}
+
+/// The starts in progress. Each holds a clone of its task's value.
+#[derive(Debug, Default)]
+struct Starts(BTreeMap<TaskId, Arc<()>>);
+
+impl Starts {
+    fn link_target(&mut self, task: TaskId) -> &'static str {
+        self.0.retain(|_, start| Arc::strong_count(start) > 1);
+        if self.0.contains_key(&task) { CONTENTS } else { STAND_INS }
+    }
 }
 
 impl TaskFiles {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, written: Arc::default() }
+        Self { root, written: Arc::default(), starts: Arc::default() }
+    }
+
+    /// Whether any task may have files.
+    pub(crate) fn is_used(&self) -> bool {
+        self.root.exists()
+    }
+
+    /// Reveals the contents to the engine while `start` runs. Dropping the future leaves them revealed until the next [`Self::conceal`],
+    /// because the engine goes on with the start.
+    pub(crate) async fn reveal_during<T>(&self, task: TaskId, start: impl Future<Output = T>) -> Result<T, ExecutorError> {
+        let in_progress = {
+            let mut starts = self.starts.lock().expect("the lock is not poisoned");
+            self.point_link(task, CONTENTS)?;
+            Arc::clone(starts.0.entry(task).or_default())
+        };
+        let started = start.await;
+        drop(in_progress);
+        self.conceal(task)?;
+        Ok(started)
+    }
+
+    /// Does nothing during a start.
+    pub(super) fn conceal(&self, task: TaskId) -> Result<(), ExecutorError> {
+        let mut starts = self.starts.lock().expect("the lock is not poisoned");
+        self.point_link(task, starts.link_target(task))
+    }
+
+    /// Whether the process has the stand-ins, because its container was started without the agent.
+    pub(super) fn has_stand_ins(&self, task: TaskId, pid: i64) -> bool {
+        // A process that has just exited has no mount table.
+        let is_mounted = |table: Vec<u8>| String::from_utf8_lossy(&table).contains(&format!(" /{task}/{STAND_INS}/"));
+        self.root.join(task.as_str()).exists() && fs::read(format!("/proc/{pid}/mountinfo")).is_ok_and(is_mounted)
+    }
+
+    /// Never blocks, because the link is in memory.
+    fn point_link(&self, task: TaskId, directory: &str) -> Result<(), ExecutorError> {
+        let link = self.root.join(task.as_str()).join(LINK);
+        let replace = |target: PathBuf| {
+            if target == Path::new(directory) {
+                return Ok(());
+            }
+            let unfinished = link.with_extension(TEMP_EXTENSION);
+            remove_directory(&unfinished)?;
+            symlink(directory, &unfinished)?;
+            fs::rename(&unfinished, &link)
+        };
+        match fs::read_link(&link).and_then(replace) {
+            // Most tasks have no files.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(|source| transient("could not switch the files of a task", source)),
+        }
     }
 
     /// Writes or replaces the files of a task, and returns their bind mounts.
     pub(super) async fn write(&self, task: TaskId, files: &[TaskFile]) -> Result<Vec<Mount>, ExecutorError> {
-        let files = files.to_vec();
+        let (files, starts) = (files.to_vec(), Arc::clone(&self.starts));
         let writing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
             written.insert(task);
-            write_all(root, task, &files)
+            write_all(root, task, &files, &starts)
         };
         self.with_lock("the files of secrets and configs cannot be written", writing).await
     }
@@ -99,11 +174,15 @@ impl TaskFiles {
         what: &'static str,
         act: impl FnOnce(&Path, &mut BTreeSet<TaskId>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ExecutorError> {
-        let Self { root, written } = self.clone();
+        let Self { root, written, .. } = self.clone();
         let acting = tokio::task::spawn_blocking(move || act(&root, &mut written.lock().expect("the lock is not poisoned")));
         let done = acting.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        done.map_err(|source| ExecutorError::Transient { what: format!("{what}: {source}"), source: Some(source.into()) })
+        done.map_err(|source| transient(what, source))
     }
+}
+
+fn transient(what: &str, source: io::Error) -> ExecutorError {
+    ExecutorError::Transient { what: format!("{what}: {source}"), source: Some(source.into()) }
 }
 
 /// Includes unfinished directories.
@@ -121,6 +200,7 @@ fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
     Ok(found)
 }
 
+/// Also removes a symbolic link, without following it.
 fn remove_directory(directory: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -128,7 +208,7 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mount>> {
+fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Starts>) -> io::Result<Vec<Mount>> {
     if tmpfs::ensure_mounted(root)? {
         tracing::info!(path = %root.display(), "mounted a tmpfs for secrets and configs");
     }
@@ -137,12 +217,18 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile]) -> io::Result<Vec<Mo
     let unfinished = directory.with_extension(TEMP_EXTENSION);
     remove_directory(&unfinished)?;
     fs::DirBuilder::new().mode(0o700).create(&unfinished)?;
+    fs::create_dir(unfinished.join(CONTENTS))?;
+    fs::create_dir(unfinished.join(STAND_INS))?;
     for (number, file) in files.iter().enumerate() {
-        write_one(&unfinished.join(number.to_string()), file)?;
+        write_one(&unfinished.join(CONTENTS).join(number.to_string()), file)?;
+        mknod(&unfinished.join(STAND_INS).join(number.to_string()), SFlag::S_IFSOCK, Mode::empty(), 0)?;
     }
+    // `docker restart` ends the task, so the agent may remove and restore its files during that start.
+    let mut starts = starts.lock().expect("the lock is not poisoned");
+    symlink(starts.link_target(task), unfinished.join(LINK))?;
     remove_directory(&directory)?;
     fs::rename(&unfinished, &directory)?;
-    Ok(files.iter().enumerate().map(|(number, file)| mount(&directory.join(number.to_string()), file)).collect())
+    Ok(files.iter().enumerate().map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file)).collect())
 }
 
 fn write_one(path: &Path, file: &TaskFile) -> io::Result<()> {
@@ -166,6 +252,7 @@ fn mount(path: &Path, file: &TaskFile) -> Mount {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt as _;
     use std::os::unix::fs::MetadataExt as _;
 
     fn task(n: u8) -> TaskId {
@@ -190,11 +277,25 @@ mod tests {
         files.clear().await.expect("nothing to clear");
         let mounts = files.write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("written");
         let source = PathBuf::from(mounts[0].source.as_deref().expect("a source"));
-        let metadata = fs::metadata(&source).expect("a file");
-        assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (5, 7, 0o400));
-        assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
-        assert_eq!(fs::read(&source).expect("readable"), b"hidden");
+        assert!(fs::read(&source).is_err());
+        let start = async {
+            files.reveal_during(task(1), async {}).await.expect("another start");
+            assert!(fs::read(&source).is_ok());
+            files.remove(task(1)).await.expect("removed");
+            files.restore(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)]).await.expect("restored");
+            let metadata = fs::metadata(&source).expect("a file");
+            assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (5, 7, 0o400));
+            assert_eq!(fs::metadata(mounts[1].source.as_deref().expect("a source")).expect("a file").mode() & 0o7777, 0o4755);
+            assert_eq!(fs::read(&source).expect("readable"), b"hidden");
+        };
+        files.reveal_during(task(1), start).await.expect("started");
+        assert!(fs::read(&source).is_err());
+        // The engine completes a start that the agent abandoned.
+        assert!(files.reveal_during(task(1), std::future::pending::<()>()).now_or_never().is_none());
+        assert!(fs::read(&source).is_ok());
+        files.conceal(task(1)).expect("concealed");
+        assert!(fs::read(&source).is_err());
         assert!(tmpfs::is_mounted(&files.root).expect("a directory"));
         // A restarted agent reuses the tmpfs and removes stale files.
         let later = TaskFiles::new(files.root.clone());

@@ -17,9 +17,11 @@ mod logs;
 mod networks;
 mod node_local;
 mod socket_mounts;
+mod stand_ins;
 mod standalone;
 
 pub use client::InvalidEngineAddress;
+pub(crate) use files::TaskFiles;
 pub(crate) use image::PullMetrics;
 
 use super::{
@@ -81,7 +83,7 @@ const EVENTS_OVERLAP_S: u64 = 2;
 pub struct DockerExecutor {
     client: EngineClient,
     images: image::ImagePuller,
-    files: Option<files::TaskFiles>,
+    files: Option<TaskFiles>,
     create_permits: Semaphore,
     start_permits: Semaphore,
     stop_permits: Semaphore,
@@ -124,7 +126,7 @@ impl DockerExecutor {
     /// Sets the mount point for secrets and configs. Without one, the executor rejects tasks that use them.
     #[must_use]
     pub fn with_files(self, directory: PathBuf) -> Self {
-        Self { files: Some(files::TaskFiles::new(directory)), ..self }
+        Self { files: Some(TaskFiles::new(directory)), ..self }
     }
 
     /// Lets the executor fetch images from other nodes.
@@ -282,7 +284,7 @@ impl Executor for DockerExecutor {
         Box::pin(throttled(&self.start_permits, async move {
             let engine = self.client.engine().await?;
             let docker = engine.slow_client(OPERATION_TIMEOUT);
-            let started = docker.start_container(id.as_str(), None::<StartContainerOptions>).await;
+            let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
             self.notify_log_readers(id);
             started.map_err(|error| self.detect_driver_fault(self.client.classify_error(&engine, error)))
         }))
@@ -371,10 +373,9 @@ impl Executor for DockerExecutor {
         Box::pin(async move {
             let engine = self.client.engine().await?;
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
-            if let Some(inspected) = &inspected {
-                node_local::ensure_mesh_replies(inspected).await;
-            }
-            Ok(inspected.and_then(|inspected| self.container_with_socket_health(&inspected)))
+            let Some(inspected) = inspected else { return Ok(None) };
+            node_local::ensure_mesh_replies(&inspected).await;
+            self.container_with_socket_health(&inspected).map(|container| self.check_files(&inspected, container)).transpose()
         })
     }
 
