@@ -6,6 +6,7 @@
 
 use super::{
     Gateway, Scope, Target,
+    container_order::{clock_offset, convert_creation_times, now_nanos},
     filters::Filters,
     listen::connect_in_process,
     merge::{LABEL_NODE_NAME, MergedRequest, set_entry, set_node_field},
@@ -107,7 +108,10 @@ impl Gateway {
             matches!(route(method, path), Route::Events | Route::ContainerCreate | Route::NetworkConnect | Route::NetworkDisconnect)
                 || MergedRequest::of(method, path).is_some()
                 || (path.starts_with("/volumes/") && matches!(*method, Method::POST | Method::DELETE));
+        let start = now_nanos();
         match path {
+            "/containers/json" if is_listed => Ok(self.with_creation_times(self.list_containers(target).await?, start).await),
+            "/system/df" if is_listed => Ok(self.with_creation_times(self.disk_usage(target).await?, start).await),
             SURVEY_PATH => self.survey_node(request).await,
             FETCH_IMAGE_PATH => self.fetch_image(request).await,
             _ if is_listed => self.serve_on_this_node(request, target).await,
@@ -266,12 +270,19 @@ impl Gateway {
         } else {
             NODE_TIMEOUT
         };
+        let sent = now_nanos();
         let response =
             timeout(limit, self.fetch_on(node.id, stream, method, target, Bytes::new())).await.map_err(|_| timed_out(limit))??;
+        let offset = clock_offset(&response.headers, sent, now_nanos());
         // A response of the wrong shape would displace those of the other nodes.
         let is_list = matches!(request, MergedRequest::Containers | MergedRequest::Images | MergedRequest::ImageRemoval);
         match parse_success::<Value>(&response).filter(|part| if is_list { part.is_array() } else { part.is_object() }) {
-            Some(part) => Ok(part),
+            Some(mut part) => {
+                if matches!(request, MergedRequest::Containers | MergedRequest::DiskUsage) {
+                    convert_creation_times(&mut part, offset);
+                }
+                Ok(part)
+            }
             None if response.status.as_u16() >= 400 => Err(error_of(&response)),
             None => Err(invalid_response()),
         }

@@ -1,6 +1,6 @@
 //! Merges the responses of several engines into the response of one.
 
-use super::volume_placeholder::show_as_requested;
+use super::{container_order::FIELD_CREATED, volume_placeholder::show_as_requested};
 use http::Method;
 use serde_json::{Value, json};
 use std::{
@@ -58,23 +58,34 @@ impl MergedRequest {
             }
             add(&mut merged, response);
         }
-        if let Some(items) = merged.as_array_mut().filter(|_| self != Self::ImageRemoval) {
-            items.sort_by_key(|item| Reverse(item["Created"].as_i64()));
+        for pointer in self.lists() {
+            let Some(items) = merged.pointer_mut(pointer).and_then(Value::as_array_mut) else { continue };
+            // Containers and images are newest first. Volumes have only a name.
+            items.sort_by_cached_key(|item| {
+                (Reverse(item[FIELD_CREATED].as_i64().or(item["Created"].as_i64())), item["Name"].as_str().map(str::to_owned))
+            });
+            items.iter_mut().filter_map(Value::as_object_mut).for_each(|fields| drop(fields.remove(FIELD_CREATED)));
             match self {
                 Self::Containers => items.truncate(limit),
-                _ => *items = without_repeated_images(std::mem::take(items)),
+                Self::Images => *items = without_repeated_images(std::mem::take(items)),
+                _ => {}
             }
         }
         merged
     }
 
-    fn name_node(self, response: &mut Value, node: &NodeSummary) {
-        let lists: &[&str] = match self {
+    /// Returns the JSON pointers of the lists of objects. API 1.52 moved those of `system df`.
+    fn lists(self) -> &'static [&'static str] {
+        match self {
             Self::Containers | Self::Images => &[""],
-            Self::Volumes | Self::DiskUsage => &["/Containers", "/Images", "/Volumes"],
+            Self::Volumes => &["/Volumes"],
+            Self::DiskUsage => &["/Containers", "/Images", "/Volumes", "/ContainerUsage/Items", "/ImageUsage/Items", "/VolumeUsage/Items"],
             Self::Prune | Self::Inspection | Self::ImageRemoval | Self::Network => &[],
-        };
-        for pointer in lists {
+        }
+    }
+
+    fn name_node(self, response: &mut Value, node: &NodeSummary) {
+        for pointer in self.lists() {
             for item in response.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten() {
                 show_as_requested(item);
                 set_entry(item, "Labels", LABEL_NODE_NAME, &node.hostname);
@@ -152,6 +163,17 @@ mod tests {
     fn the_limit_keeps_the_newest_containers_of_all_nodes() {
         let merged = merge(MergedRequest::Containers, [json!([{"Created": 1}, 7]), json!([{"Created": 2, "Labels": null}])], 1);
         assert_eq!((&merged[0]["Node"]["Name"], &merged[0]["Labels"][LABEL_NODE_NAME], merged.get(1)), (&json!("h2"), &json!("h2"), None));
+    }
+
+    #[test]
+    fn lists_have_the_order_of_one_host() {
+        let usage = |name: &str, time: i64| {
+            let container = json!({"Id": name, "Created": 1, FIELD_CREATED: time});
+            json!({"Containers": [container], "Images": [{"Id": name, "Created": time}], "Volumes": [{"Name": name}]})
+        };
+        let merged = merge(MergedRequest::DiskUsage, [usage("b", 1), usage("a", 2)], 0);
+        assert_eq!([&merged["Containers"][0]["Id"], &merged["Images"][0]["Id"], &merged["Volumes"][0]["Name"]], ["a"; 3]);
+        assert!(!merged.to_string().contains(FIELD_CREATED));
     }
 
     #[test]

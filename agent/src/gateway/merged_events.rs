@@ -1,25 +1,30 @@
-//! Serves `/events` on the cluster socket: the events of the cluster and those of all engines, in the order of their arrival.
+//! Serves `/events` on the cluster socket: the events of the cluster and those of all engines.
+//!
+//! Past events come in the order of their times, and later ones in the order of their arrival.
 //!
 //! A stream without `until` follows nodes that join or return. It resumes after a node's last event, as far as its engine remembers.
 
 use super::{
-    Gateway, Scope, Target, cluster::parameter, listen::connect_in_process, merge::set_entry, reply::Body, status::ApiError,
+    Gateway, Scope, Target,
+    cluster::{NODE_TIMEOUT, parameter},
+    container_order::now_nanos,
+    listen::connect_in_process,
+    merge::set_entry,
+    node_client::RESPONSE_BYTES_MAX,
+    reply::{self, Body},
+    status::ApiError,
     target::with_parameter,
 };
 use crate::chain;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde_json::Value;
-use std::{
-    collections::HashMap,
-    io,
-    time::{Duration, SystemTime},
-};
+use std::{collections::HashMap, io, time::Duration};
 use swarm_protocol::node_stream::NodeSummary;
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::NodeId;
 use tokio::{sync::mpsc, task::JoinSet, time::interval};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{
@@ -48,12 +53,35 @@ struct NodeEvents {
 
 impl Gateway {
     pub(super) async fn merged_events(&self, target: &Target) -> Result<Response<Body>, ApiError> {
-        let has_end = parameter(target, "until").is_some();
-        // The nodes connect after the client has received the head of the response.
-        let target = match parameter(target, "since") {
-            None if !has_end => with_since(target, Timestamp::from_system(SystemTime::now()).as_nanos()),
-            _ => target.clone(),
+        let now = now_nanos();
+        // `None` for an absent parameter. The engine rejects an invalid one.
+        let is_past = |name| {
+            let seconds = parameter(target, name)?.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+            Some(seconds.is_some_and(|seconds| seconds.as_nanos() <= now.unsigned_abs().into()))
         };
+        let (past, later) = match (is_past("since"), is_past("until")) {
+            // The nodes connect after the client has received the head of the response.
+            (None, None) => return self.events_by_arrival(&with_time(target, "since", now)).await,
+            (Some(false), _) => return self.events_by_arrival(target).await,
+            (_, Some(true)) => (target.clone(), None),
+            _ => (with_time(target, "until", now), Some(with_time(target, "since", now + 1))),
+        };
+        let (head, past) = self.events_by_arrival(&past).await?.into_parts();
+        let later = match later {
+            _ if !head.status.is_success() => return Ok(Response::from_parts(head, past)),
+            Some(later) => match self.events_by_arrival(&later).await? {
+                response if response.status().is_success() => response.into_body(),
+                rejection => return Ok(rejection),
+            },
+            None => reply::empty(),
+        };
+        let events = stream::once(sorted_by_time(past)).flat_map(stream::iter).map(Ok).chain(later.into_data_stream());
+        Ok(Response::from_parts(head, StreamBody::new(events.map_ok(Frame::data)).boxed_unsync()))
+    }
+
+    /// Each frame of a successful response is one event.
+    async fn events_by_arrival(&self, target: &Target) -> Result<Response<Body>, ApiError> {
+        let (has_end, target) = (parameter(target, "until").is_some(), target.clone());
         let (nodes, at_nodes) = self.select_nodes(&target).await?;
         // This host's stream also has the events of the cluster, and its engine validates the parameters.
         let own_id = self.membership.view().node_id.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
@@ -158,7 +186,7 @@ impl NodeEvents {
         while let Some(line) = lines.try_next().await.map_err(io::Error::other)? {
             let mut event: Value = serde_json::from_str(&line)?;
             if let Some(time) = event["timeNano"].as_i64() {
-                self.target = with_since(&self.target, time.saturating_add(1));
+                self.target = with_time(&self.target, "since", time.saturating_add(1));
             }
             let is_of_engine = !self.is_own || event["scope"] != "swarm";
             if let Some(scope) = event.get_mut("scope").filter(|_| is_of_engine) {
@@ -174,7 +202,22 @@ impl NodeEvents {
     }
 }
 
-fn with_since(target: &Target, nanos: i64) -> Target {
-    let since = format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
-    target.with_query(with_parameter(&target.query, "since", &since))
+/// Leaves out the events that a node has not sent after [`NODE_TIMEOUT`], and those beyond [`RESPONSE_BYTES_MAX`].
+async fn sorted_by_time(events: Body) -> Vec<Bytes> {
+    let mut events = std::pin::pin!(events.into_data_stream().take_until(tokio::time::sleep(NODE_TIMEOUT)));
+    let (mut lines, mut bytes) = (Vec::new(), 0);
+    while let Some(Ok(line)) = events.next().await.filter(|_| bytes < RESPONSE_BYTES_MAX) {
+        bytes += line.len();
+        lines.push(line);
+    }
+    if events.is_stopped() || bytes >= RESPONSE_BYTES_MAX {
+        tracing::warn!("the past events of the cluster are incomplete, because a node is slow or sends too many");
+    }
+    lines.sort_by_cached_key(|line| serde_json::from_slice::<Value>(line).unwrap_or_default()["timeNano"].as_i64());
+    lines
+}
+
+fn with_time(target: &Target, name: &str, nanos: i64) -> Target {
+    let time = format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000));
+    target.with_query(with_parameter(&target.query, name, &time))
 }

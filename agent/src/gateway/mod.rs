@@ -18,6 +18,7 @@ mod container_call;
 mod container_filter;
 mod container_needs;
 mod container_networks;
+mod container_order;
 mod containers;
 mod doctor;
 mod engine;
@@ -99,6 +100,7 @@ pub struct Gateway {
     task_files: Option<TaskFiles>,
     /// The cluster socket places one container at a time, so that each placement sees the ones before it.
     placement_lock: Arc<tokio::sync::Mutex<Option<LastSurvey>>>,
+    creation_times: container_order::CreationTimes,
     /// Whether the last network query found the cluster without a leader.
     is_leaderless: Arc<AtomicBool>,
     /// Upgraded connections, which outlive their requests.
@@ -138,6 +140,7 @@ impl Gateway {
             images: None,
             task_files: None,
             placement_lock: Arc::default(),
+            creation_times: container_order::CreationTimes::default(),
             is_leaderless: Arc::default(),
             upgrades: TaskTracker::new(),
         }
