@@ -14,6 +14,9 @@ const CHECKS: &[Check<Cluster>] = &[
     ("docker run spreads containers", containers_are_spread),
     ("ports, memory and constraints decide the node", filters_apply),
     ("volumes and binds stay on their node", data_decides_the_node),
+    ("addresses and common paths tie a container to its host", hosts_do_not_change),
+    ("lists and past events have the order of one host", lists_are_in_order),
+    ("a file for one host stays on one host", compose_stays_together),
     ("a Compose project spans the nodes", compose_spans_the_nodes),
     ("names, filters and images mean the same on all nodes", objects_of_all_nodes_count),
     ("a silent node may have the volume", a_silent_node_blocks_only_its_data),
@@ -122,12 +125,73 @@ fn data_decides_the_node(cluster: &Cluster) -> Result<()> {
     remove_all(cluster)
 }
 
+/// Makes the host of the socket the last choice of the scheduler.
+fn load_own_host(cluster: &Cluster) -> Result<()> {
+    sh(cluster, &format!("docker create $(on h1) {BUSYBOX}"))?.ok().map(drop)
+}
+
+fn hosts_do_not_change(cluster: &Cluster) -> Result<()> {
+    (1..=3).try_for_each(|number| cluster.host(number).sh("mkdir /run/common")?.ok().map(drop))?;
+    sh(cluster, &format!("docker run --rm -v /run/common:/d {BUSYBOX} touch /d/file"))?.ok()?;
+    load_own_host(cluster)?;
+    let script = format!(
+        "docker volume create -o type=none -o o=bind -o device=/run/common bound >/dev/null
+        for source in /run/common bound; do docker run --rm -v $source:/d {BUSYBOX} ls /d; done
+        for address in 127.0.0.1 127.0.0.2 {0} {1} {1}; do node_of $(docker create -p $address:8083:80 {BUSYBOX}); done",
+        cluster.host(1).ip(),
+        cluster.host(3).ip()
+    );
+    expect_stdout(sh(cluster, &script)?, "file\nfile\nh1\nh1\nh1\nh3\nh3")?;
+    sh(cluster, &format!("docker create --label com.docker.swarm.constraints=node.role==worker -v /run/common:/d {BUSYBOX}"))?
+        .fails_with("path /run/common is on the nodes h2, h3; choose one with a constraint")?;
+    // The data of a drained host has not moved.
+    sh(cluster, "docker node update --availability drain h1")?.ok()?;
+    let drained = sh(cluster, &format!("docker create -v /run/common:/d {BUSYBOX}"))?;
+    sh(cluster, "docker node update --availability active h1")?.ok()?;
+    drained.fails_with("path /run/common means the host of this socket")?;
+    remove_all(cluster)
+}
+
+fn lists_are_in_order(cluster: &Cluster) -> Result<()> {
+    let script = format!(
+        "start=$(date +%s.%N); number=0
+        for node in h1 h2 h3 h1 h2 h3; do number=$((number + 1)); docker create --name n$number $(on $node) {BUSYBOX} >/dev/null; done
+        docker ps -l --format '{{{{.Names}}}}'; docker ps -a --format '{{{{.Names}}}}' | xargs
+        docker events --since $start --until $(date +%s.%N) -f type=container -f event=create --format '{{{{.Actor.Attributes.name}}}}' | xargs"
+    );
+    expect_stdout(sh(cluster, &script)?, "n6\nn6 n5 n4 n3 n2 n1\nn1 n2 n3 n4 n5 n6")?;
+    remove_all(cluster)
+}
+
+fn compose(cluster: &Cluster, script: &str) -> Result<Output> {
+    let binary = crate::newer_engine::fetch_engine()?.join("docker-compose");
+    sh(cluster, &format!("compose() {{ {} --progress quiet \"$@\"; }}; {script}", binary.display()))
+}
+
+fn compose_stays_together(cluster: &Cluster) -> Result<()> {
+    cluster.host(1).sh("mkdir /run/project")?.ok()?;
+    load_own_host(cluster)?;
+    let services = json!({
+        "app": {"image": BUSYBOX, "volumes": ["site:/site"], "mem_limit": "9000g"},
+        "db": {"image": BUSYBOX},
+        "web": {"image": BUSYBOX, "volumes": ["site:/site", "/run/project:/conf"], "links": ["app", "db"]},
+        "sidecar": {"image": BUSYBOX, "network_mode": "service:db", "volumes": ["/run/project:/conf"]},
+        "proxy": {"image": BUSYBOX, "volumes": ["/run/docker.sock:/run/docker.sock"]},
+    });
+    fs::write(
+        cluster.host(1).dir().join("compose.yml"),
+        json!({"name": "cloud", "services": services, "volumes": {"site": {}}}).to_string(),
+    )?;
+    expect_stdout(compose(cluster, "compose create; node_of $(compose ps -aq) | xargs; compose down --volumes")?, "h1 h1 h1 h1 h1")?;
+    remove_all(cluster)
+}
+
 fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
     let write_file = |version: &str| {
         let constraint = json!({"com.docker.swarm.constraints": "node.hostname==h3"});
         let services = json!({
             "db": {"image": WEB_1, "volumes": ["data:/data"], "labels": constraint, "environment": {"VERSION": version}},
-            "logger": {"image": WEB_1, "volumes": ["logs:/logs"], "depends_on": ["db"]},
+            "logger": {"image": WEB_1, "volumes": ["logs:/logs"], "labels": constraint},
             "backup": {"image": WEB_1, "volumes": ["data:/data", "logs:/logs"], "depends_on": ["logger"]},
             "web": {"image": WEB_1, "ports": ["8082:8080"], "depends_on": ["db"], "deploy": {"replicas": 3}, "environment": {"VERSION": version}},
         });
@@ -136,8 +200,7 @@ fn compose_spans_the_nodes(cluster: &Cluster) -> Result<()> {
             json!({"name": "shop", "services": services, "volumes": {"data": {}, "logs": {}}}).to_string(),
         )
     };
-    let binary = crate::newer_engine::fetch_engine()?.join("docker-compose");
-    let compose = |script: &str| sh(cluster, &format!("compose() {{ {} --progress quiet \"$@\"; }}; {script}", binary.display()));
+    let compose = |script: &str| compose(cluster, script);
     let expect_version = |version: &str| {
         let script = "for index in 1 2 3; do compose exec -T --index $index web wget -qO- db:8080 | grep -o '.$'; done";
         cluster.until("the name on all nodes", TIMEOUT, || expect_stdout(compose(script)?, &[version; 3].join("\n")))

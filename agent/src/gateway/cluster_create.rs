@@ -1,6 +1,6 @@
 //! Creates a container of the cluster socket on the node that fits.
 //!
-//! The nodes report what they have, and the manager's scheduler chooses among those with the container's volumes and paths. The container
+//! The nodes report what they have, and the manager's scheduler chooses among those that `container_placement` allows. The container
 //! is standalone: it stays on its node, and nothing replaces it if the node fails.
 //!
 //! Invariant: a container never gets an empty volume in place of one that a silent node may have.
@@ -8,7 +8,8 @@
 use super::{
     Gateway, Target, body,
     cluster::parameter,
-    container_needs::{ContainerNeeds, HostObject, LABEL_COMPOSE_PROJECT, LABEL_RESERVATION},
+    container_needs::{ContainerNeeds, HostObject, LABEL_RESERVATION},
+    container_placement::PlacementInput,
     merge::set_entry,
     networks::parse_success,
     node_client::error_of,
@@ -40,11 +41,13 @@ impl Gateway {
         // A null in a map is a network or a volume without settings, so the body is not normalized.
         let config = serde_json::from_slice(&body::read(request.into_body()).await?).map(Value::Object);
         let mut config = config.map_err(|error| body::BodyError::Json(error.to_string()))?;
-        let needs = ContainerNeeds::of(&config)?;
+        let mut needs = ContainerNeeds::of(&config)?;
         let image = config["Image"].as_str().unwrap_or_default().to_owned();
-        let compose_project = config["Labels"][LABEL_COMPOSE_PROJECT].as_str().map(str::to_owned);
-        let (container_name, objects) = (requested_name(target), needs.objects.clone());
-        let mut request = SurveyRequest { container_name, image: image.clone(), objects, compose_project };
+        let (container_name, objects, compose_service) = (requested_name(target), needs.objects.clone(), needs.compose_service.clone());
+        let mut request = SurveyRequest { container_name, image: image.clone(), objects, compose_service };
+        let matching = self.matching_nodes(&needs.constraints).await?;
+        let own_host =
+            self.membership.view().node_id.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
         let origin = self.locate_image(&image).await?;
         let use_copy = |config: &mut Value, pinned: &ImageName| {
             config["Image"] = pinned.agent_tag().into();
@@ -66,20 +69,26 @@ impl Gateway {
                 *lock = Some((Instant::now(), survey.silent.iter().map(|node| node.id).collect()));
             }
             check_name(&request.container_name, &survey)?;
-            let report_of = |id| survey.nodes.iter().find(|(node, _)| node.id == id);
-            let origin_id = origin.as_ref().and_then(|(_, source)| report_of(source.node)?.1.image_id.as_ref());
+            if self.add_paths_of_new_volumes(&mut needs, &survey).await? {
+                request.objects.clone_from(&needs.objects);
+                continue;
+            }
+            let origin_id = origin.as_ref().and_then(|(_, source)| survey.report_of(source.node)?.1.image_id.as_ref());
             let has_image = |report: &NodeSurvey| report.image_id.is_some() && (origin.is_none() || report.image_id.as_ref() == origin_id);
             let can_fetch = origin.is_some() && fetched_by.len() < FETCHES_MAX;
-            let mut placement = placement_of(&needs, &survey, |node, report| can_fetch || has_image(report) || fetched_by.contains(&node))
-                .ok_or_else(|| no_candidate(&needs, &survey, &image))?;
-            placement.platform = origin.as_ref().map(|(_, source)| source.copy.platform.clone());
-            let chosen = self.choose_node(placement, &needs, &survey).await.map_err(|error| match origin {
+            let input = PlacementInput { needs: &needs, survey: &survey, own_host, matching: &matching };
+            let mut placements = input.plan(|node, report| can_fetch || has_image(report) || fetched_by.contains(&node))?;
+            for placement in &mut placements {
+                placement.platform = origin.as_ref().map(|(_, source)| source.copy.platform.clone());
+            }
+            let chosen = self.choose_node(&placements, &input).await.ok_or_else(|| no_candidate(&input, &image))?;
+            let chosen = chosen.map_err(|error| match origin {
                 None if error.status == StatusCode::CONFLICT => {
                     ApiError::new(error.status, format!("{}; {}", error.message, image_location(&survey, &image)))
                 }
                 _ => error,
             })?;
-            let (node, report) = report_of(chosen).expect("the manager chooses a candidate");
+            let (node, report) = survey.report_of(chosen).expect("the manager chooses a candidate");
             if let Some(origin) = origin.as_ref().filter(|_| !has_image(report) && !fetched_by.contains(&chosen)) {
                 drop(lock);
                 pinned = Some(self.send_image(origin, pinned, node).await?);
@@ -95,47 +104,37 @@ impl Gateway {
         }
     }
 
-    /// Chooses the node. Prefers this host for a path that not all nodes have, because the client means its own files.
-    async fn choose_node(
-        &self,
-        mut placement: ContainerPlacement,
-        needs: &ContainerNeeds,
-        survey: &ClusterSurvey,
-    ) -> Result<NodeId, ApiError> {
-        let place =
-            async |placement: &ContainerPlacement| self.nodes.call_manager::<NodeId>(paths::INTERNAL_PLACE_CONTAINER, placement).await;
-        let mut chosen = place(&placement).await.map_err(|error| {
-            ApiError::new(
-                error.status,
-                locations(needs, survey).into_iter().fold(error.message, |message, text| format!("{message}; {text}")),
-            )
-        })?;
-        // Only a conflict means that no node fits. After another error the choice among the data's nodes would be arbitrary.
-        let place_again = async |placement: &ContainerPlacement| match place(placement).await {
-            Err(error) if error.status == StatusCode::CONFLICT => Ok(None),
-            result => result.map(Some),
-        };
-        let is_local_volume =
-            |object: &&HostObject| survey.nodes.iter().filter(|(_, report)| report.local_volumes.contains(object)).count() > 1;
-        if let Some(volume) = needs.objects.iter().find(is_local_volume) {
-            placement.candidates.remove(&chosen);
-            if place_again(&placement).await?.is_some() {
-                let message = format!("{volume} is on the nodes {}; choose one with a constraint", holders(survey, volume).join(", "));
+    async fn matching_nodes(&self, constraints: &[String]) -> Result<BTreeSet<NodeId>, ApiError> {
+        self.nodes.call_manager(paths::INTERNAL_MATCHING_NODES, &constraints).await
+    }
+
+    /// Adds the directories that the requested volumes will bind. Returns whether the survey lacks one of them.
+    async fn add_paths_of_new_volumes(&self, needs: &mut ContainerNeeds, survey: &ClusterSurvey) -> Result<bool, ApiError> {
+        let count = needs.objects.len();
+        for (node, report) in survey.nodes.iter().filter(|(_, report)| !report.unplaced_volumes.is_empty()) {
+            // A worker could otherwise bind any directory of another node into the container.
+            if !self.is_this_node(node.id) && !self.matching_nodes(&["node.role==manager".to_owned()]).await?.contains(&node.id) {
+                let message = format!("the worker {} has the request for a volume; remove the volume and create it again", node.hostname);
                 return Err(ApiError::new(StatusCode::CONFLICT, message));
             }
-        } else if needs
-            .objects
-            .iter()
-            .any(|object| matches!(object, HostObject::Path(_)) && holders(survey, object).len() < survey.nodes.len())
-        {
-            placement.candidates.retain(|node, _| self.is_this_node(*node));
-            chosen = place_again(&placement).await?.unwrap_or(chosen);
-        } else if survey.nodes.iter().any(|(_, report)| !report.unplaced_volumes.is_empty()) {
-            // Another service of the Compose project may need the new volume together with an older one.
-            placement.candidates.retain(|id, _| survey.nodes.iter().any(|(node, report)| node.id == *id && report.has_project_volume));
-            chosen = place_again(&placement).await?.unwrap_or(chosen);
+            needs
+                .objects
+                .extend(report.unplaced_volumes.values().filter_map(|request| HostObject::bound_by_volume(&request["DriverOpts"])));
         }
-        Ok(chosen)
+        Ok(needs.objects.len() > count)
+    }
+
+    /// Returns the result of the first placement that finds a node, or else of the last one.
+    async fn choose_node(&self, placements: &[ContainerPlacement], input: &PlacementInput<'_>) -> Option<Result<NodeId, ApiError>> {
+        let mut refusal = None;
+        for placement in placements {
+            match self.nodes.call_manager(paths::INTERNAL_PLACE_CONTAINER, placement).await {
+                // Only a conflict means that no node fits.
+                Err(error) if error.status == StatusCode::CONFLICT => refusal = Some(error.message),
+                result => return Some(result),
+            }
+        }
+        Some(Err(ApiError::new(StatusCode::CONFLICT, [vec![refusal?], input.describe_ties()].concat().join("; "))))
     }
 
     /// Returns `None` if the image cannot move: sharing is off, the client gave an id, or no node offers it.
@@ -223,35 +222,16 @@ fn check_name(name: &str, survey: &ClusterSurvey) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::CONFLICT, message))
 }
 
-/// The candidates have every object that exists on some node. Returns `None` if there is none.
-fn placement_of(
-    needs: &ContainerNeeds,
-    survey: &ClusterSurvey,
-    can_have_image: impl Fn(NodeId, &NodeSurvey) -> bool,
-) -> Option<ContainerPlacement> {
-    let (existing, unknown): (BTreeSet<&HostObject>, _) = needs.objects.iter().partition(|object| !holders(survey, object).is_empty());
-    let has_objects = |report: &NodeSurvey| existing.iter().all(|object| report.objects.contains(object));
-    let candidates = survey.nodes.iter().filter(|(node, report)| has_objects(report) && can_have_image(node.id, report));
-    let data = unknown.into_iter().find(|object| object.holds_data());
-    Some(ContainerPlacement {
-        constraints: needs.constraints.clone(),
-        platform: None,
-        reservation: needs.reservation.clone(),
-        candidates: candidates.map(|(node, report)| (node.id, report.containers.clone())).collect(),
-        unsearched: survey.silent.iter().filter_map(|node| Some((node.id, data?.to_string()))).collect(),
-    })
-    .filter(|placement| !placement.candidates.is_empty())
-}
-
 /// A 404 makes the client pull the image.
-fn no_candidate(needs: &ContainerNeeds, survey: &ClusterSurvey, image: &str) -> ApiError {
+fn no_candidate(input: &PlacementInput<'_>, image: &str) -> ApiError {
+    let survey = input.survey;
     if survey.nodes.is_empty() {
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no node responds and allows remote access");
     }
     if survey.nodes.iter().all(|(_, report)| report.image_id.is_none()) {
         return ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"));
     }
-    let mut texts = locations(needs, survey);
+    let mut texts = input.describe_ties();
     texts.push(image_location(survey, image));
     ApiError::new(StatusCode::CONFLICT, format!("no node has all that the container needs: {}", texts.join("; ")))
 }
@@ -259,17 +239,6 @@ fn no_candidate(needs: &ContainerNeeds, survey: &ClusterSurvey, image: &str) -> 
 fn image_location(survey: &ClusterSurvey, image: &str) -> String {
     let nodes = survey.nodes.iter().filter(|(_, report)| report.image_id.is_some()).map(|(node, _)| node.hostname.as_str());
     format!("image {image} is on {}", nodes.collect::<Vec<_>>().join(", "))
-}
-
-/// Says where the objects are that exclude a node.
-fn locations(needs: &ContainerNeeds, survey: &ClusterSurvey) -> Vec<String> {
-    let located = needs.objects.iter().map(|object| (object, holders(survey, object)));
-    let located = located.filter(|(_, nodes)| (1..survey.nodes.len()).contains(&nodes.len()));
-    located.map(|(object, nodes)| format!("{object} is on {}", nodes.join(", "))).collect()
-}
-
-fn holders<'a>(survey: &'a ClusterSurvey, object: &HostObject) -> Vec<&'a str> {
-    survey.nodes.iter().filter(|(_, report)| report.objects.contains(object)).map(|(node, _)| node.hostname.as_str()).collect()
 }
 
 fn image_failure(name: &ImageName, error: &ImageError) -> ApiError {

@@ -4,17 +4,18 @@ use super::status::ApiError;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, net::IpAddr};
 use swarm_types::{ENGINE_NETWORKS, standalone::ContainerReservation};
 
 /// Holds constraints as for a service: a JSON list, or separated by commas.
 const LABEL_CONSTRAINTS: &str = "com.docker.swarm.constraints";
 /// Holds the [`ContainerReservation`] as JSON, because the engine's list shows neither memory nor the ports of a created container.
 pub(super) const LABEL_RESERVATION: &str = "com.docker.swarm.reservation";
-pub(super) const LABEL_COMPOSE_PROJECT: &str = "com.docker.compose.project";
+const LABEL_COMPOSE_PROJECT: &str = "com.docker.compose.project";
+const LABEL_COMPOSE_SERVICE: &str = "com.docker.compose.service";
+const LABEL_COMPOSE_NUMBER: &str = "com.docker.compose.container-number";
 /// Together they identify a replica of a Compose service, whose successor Compose creates before it removes the replica.
-const COMPOSE_LABELS: [&str; 4] =
-    [LABEL_COMPOSE_PROJECT, "com.docker.compose.service", "com.docker.compose.container-number", "com.docker.compose.oneoff"];
+const COMPOSE_LABELS: [&str; 4] = [LABEL_COMPOSE_PROJECT, LABEL_COMPOSE_SERVICE, LABEL_COMPOSE_NUMBER, "com.docker.compose.oneoff"];
 
 /// An object of one host. A container that refers to it goes to a node that has it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,6 +23,8 @@ pub(super) enum HostObject {
     Container(String),
     Volume(String),
     Path(String),
+    /// The address on which the container publishes a port.
+    Address(IpAddr),
     /// A network of the engine, as opposed to one of the cluster.
     Network(String),
     /// The values of [`COMPOSE_LABELS`].
@@ -32,6 +35,17 @@ impl HostObject {
     pub(super) fn compose_replica(labels: &Value) -> Option<Self> {
         let values = COMPOSE_LABELS.iter().map(|label| labels[label].as_str().map(str::to_owned));
         values.collect::<Option<_>>().map(Self::ComposeReplica)
+    }
+
+    /// Returns the directory that a volume with these options of the driver `local` binds.
+    pub(super) fn bound_by_volume(options: &Value) -> Option<Self> {
+        let is_bind = options["o"].as_str()?.split(',').any(|option| option == "bind" || option == "rbind");
+        options["device"].as_str().filter(|_| is_bind).map(Self::path)
+    }
+
+    /// Drops a slash at the end, as the engine does.
+    fn path(text: &str) -> Self {
+        Self::Path(std::path::Path::new(text).components().collect::<std::path::PathBuf>().display().to_string())
     }
 
     /// Whether the engine would create an empty one in its place.
@@ -46,9 +60,23 @@ impl fmt::Display for HostObject {
             Self::Container(name) => write!(f, "container {name}"),
             Self::Volume(name) => write!(f, "volume {name}"),
             Self::Path(path) => write!(f, "path {path}"),
+            Self::Address(address) => write!(f, "address {address}"),
             Self::Network(name) => write!(f, "network {name}"),
             Self::ComposeReplica(_) => f.write_str("the previous container, which must be removed for a move,"),
         }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ComposeService {
+    pub(super) project: String,
+    name: String,
+}
+
+impl ComposeService {
+    pub(super) fn of(labels: &Value) -> Option<Self> {
+        let name = labels[LABEL_COMPOSE_SERVICE].as_str().unwrap_or_default().to_owned();
+        Some(Self { project: labels[LABEL_COMPOSE_PROJECT].as_str()?.to_owned(), name })
     }
 }
 
@@ -57,6 +85,11 @@ pub(super) struct ContainerNeeds {
     pub(super) constraints: Vec<String>,
     pub(super) reservation: ContainerReservation,
     pub(super) objects: BTreeSet<HostObject>,
+    /// Names a setting that refers to the host itself, such as a port on its loopback.
+    pub(super) host_setting: Option<&'static str>,
+    pub(super) compose_service: Option<ComposeService>,
+    /// Whether the container is the second or a later replica of its Compose service.
+    pub(super) is_further_replica: bool,
 }
 
 impl ContainerNeeds {
@@ -75,20 +108,46 @@ impl ContainerNeeds {
                 .filter_map(move |binding| Some((protocol, binding["HostPort"].as_str()?.parse().ok().filter(|port| *port > 0)?)))
         });
         let reservation = ContainerReservation { memory_bytes: memory_bytes.unwrap_or(0), ports: bindings.collect() };
-        Ok(Self { constraints, reservation, objects: objects_of(config) })
+        Ok(Self {
+            constraints,
+            reservation,
+            objects: objects_of(config),
+            host_setting: host_setting(host),
+            compose_service: ComposeService::of(&config["Labels"]),
+            is_further_replica: config["Labels"][LABEL_COMPOSE_NUMBER].as_str().is_some_and(|number| number != "1"),
+        })
     }
+}
+
+fn host_setting(host: &Value) -> Option<&'static str> {
+    let settings = [
+        (published_addresses(host).any(|address| address.is_loopback()), "a port on the loopback"),
+        (["NetworkMode", "PidMode", "IpcMode", "UTSMode"].iter().any(|field| host[field] == "host"), "a namespace of the host"),
+        (items(&host["ExtraHosts"]).filter_map(Value::as_str).any(|entry| entry.ends_with("host-gateway")), "host-gateway"),
+        (items(&host["DeviceRequests"]).next().is_some(), "a device request"),
+    ];
+    settings.into_iter().find_map(|(is_set, name)| is_set.then_some(name))
+}
+
+fn published_addresses(host: &Value) -> impl Iterator<Item = IpAddr> {
+    let bindings = host["PortBindings"].as_object().into_iter().flatten().flat_map(|(_, bindings)| items(bindings));
+    bindings.filter_map(|binding| binding["HostIp"].as_str()?.trim_matches(['[', ']']).parse().ok())
 }
 
 fn objects_of(config: &Value) -> BTreeSet<HostObject> {
     let host = &config["HostConfig"];
     let texts = |field: &str| items(&host[field]).filter_map(Value::as_str);
     let first_part = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
-    let source = |name: String| if name.starts_with('/') { HostObject::Path(name) } else { HostObject::Volume(name) };
+    let source = |name: String| if name.starts_with('/') { HostObject::path(&name) } else { HostObject::Volume(name) };
     let mut objects = BTreeSet::from_iter(HostObject::compose_replica(&config["Labels"]));
     objects.extend(texts("Binds").filter(|bind| bind.contains(':')).map(first_part).map(source));
     let mounts = items(&host["Mounts"]).filter(|mount| mount["Type"] == "bind" || mount["Type"] == "volume");
     let paths = mounts.map(|mount| &mount["Source"]).chain(items(&host["Devices"]).map(|device| &device["PathOnHost"]));
     objects.extend(paths.filter_map(Value::as_str).filter(|name| !name.is_empty()).map(|name| source(name.to_owned())));
+    objects
+        .extend(items(&host["Mounts"]).filter_map(|mount| HostObject::bound_by_volume(&mount["VolumeOptions"]["DriverConfig"]["Options"])));
+    objects
+        .extend(published_addresses(host).filter(|address| !address.is_loopback() && !address.is_unspecified()).map(HostObject::Address));
     objects.extend(texts("VolumesFrom").chain(texts("Links")).map(first_part).map(HostObject::Container));
     let modes = ["NetworkMode", "PidMode", "IpcMode"].into_iter().filter_map(|field| host[field].as_str()?.strip_prefix("container:"));
     objects.extend(modes.map(|name| HostObject::Container(name.to_owned())));

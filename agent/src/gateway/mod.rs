@@ -19,6 +19,7 @@ mod container_filter;
 mod container_needs;
 mod container_networks;
 mod container_order;
+mod container_placement;
 mod containers;
 mod doctor;
 mod engine;

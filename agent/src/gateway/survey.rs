@@ -5,8 +5,7 @@ use super::{
     backing::is_backing_network,
     body,
     cluster::NODE_TIMEOUT,
-    container_needs::{HostObject, LABEL_COMPOSE_PROJECT, LABEL_RESERVATION},
-    filters::Filters,
+    container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
     networks::parse_success,
     node_client::error_of,
     remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
@@ -15,7 +14,7 @@ use super::{
     task_containers::is_task,
     volume_placeholder::{placeholder_name, requested_volume},
 };
-use crate::{backend::Endpoint, chain};
+use crate::{backend::Endpoint, chain, identity::interfaces::interfaces};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::{Method, Request, Response, StatusCode};
@@ -30,7 +29,7 @@ use swarm_protocol::{
     images::{FindImageRequest, ImageGrant, ImageList, ImageName, SearchKind},
     node_stream::NodeSummary,
 };
-use swarm_types::{NodeId, standalone::ContainerReservation};
+use swarm_types::{NodeId, PortProtocol, standalone::ContainerReservation};
 
 /// These paths exist only on a stream from a manager.
 pub(super) const SURVEY_PATH: &str = "/swarm/survey";
@@ -45,7 +44,7 @@ pub(super) struct SurveyRequest {
     #[serde(skip)]
     pub(super) image: String,
     pub(super) objects: BTreeSet<HostObject>,
-    pub(super) compose_project: Option<String>,
+    pub(super) compose_service: Option<ComposeService>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -53,7 +52,7 @@ pub(super) struct SurveyRequest {
 pub(super) struct NodeSurvey {
     /// The id of the container that has the name.
     pub(super) name_holder: Option<String>,
-    images: ImageList,
+    pub(super) images: ImageList,
     /// The manager finds it in `images`.
     #[serde(skip)]
     pub(super) image_id: Option<String>,
@@ -63,8 +62,10 @@ pub(super) struct NodeSurvey {
     pub(super) local_volumes: BTreeSet<HostObject>,
     /// The create requests of the volumes for which the node has a placeholder, by name.
     pub(super) unplaced_volumes: BTreeMap<String, Value>,
-    /// Whether the node has a volume of the Compose project, other than a placeholder.
-    pub(super) has_project_volume: bool,
+    /// Whether the node has a container of the Compose project.
+    pub(super) has_project: bool,
+    /// The ports of the other replicas of the Compose service.
+    pub(super) replica_ports: Vec<(PortProtocol, u32)>,
     /// The standalone containers that run or are about to start, except the one that the new container replaces.
     pub(super) containers: Vec<ContainerReservation>,
 }
@@ -74,6 +75,17 @@ pub(super) struct NodeSurvey {
 pub(super) struct ClusterSurvey {
     pub(super) nodes: Vec<(NodeSummary, NodeSurvey)>,
     pub(super) silent: Vec<NodeSummary>,
+}
+
+impl ClusterSurvey {
+    /// Returns the names of the nodes that have the object.
+    pub(super) fn holders(&self, object: &HostObject) -> Vec<&str> {
+        self.nodes.iter().filter(|(_, report)| report.objects.contains(object)).map(|(node, _)| node.hostname.as_str()).collect()
+    }
+
+    pub(super) fn report_of(&self, id: NodeId) -> Option<&(NodeSummary, NodeSurvey)> {
+        self.nodes.iter().find(|(node, _)| node.id == id)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -108,7 +120,7 @@ impl Gateway {
 
     /// `POST` to [`SURVEY_PATH`]
     pub(super) async fn survey_node(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let SurveyRequest { container_name, objects, compose_project, .. } = body::read_json(request.into_body()).await?;
+        let SurveyRequest { container_name, objects, compose_service, .. } = body::read_json(request.into_body()).await?;
         let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
         let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
         for container in listed.as_array().into_iter().flatten() {
@@ -118,19 +130,22 @@ impl Gateway {
             // The engine creates a missing directory only when the container starts.
             let sources = container["Mounts"].as_array().into_iter().flatten().filter_map(|mount| mount["Source"].as_str());
             survey.objects.extend(sources.map(|path| HostObject::Path(path.to_owned())).filter(|path| objects.contains(path)));
-            match HostObject::compose_replica(&container["Labels"]).filter(|replica| objects.contains(replica)) {
-                Some(replica) => drop(survey.objects.insert(replica)),
-                None if is_task(container) || container["State"] == "exited" || container["State"] == "dead" => {}
-                None => survey.containers.push(reservation_of(container)),
+            if let Some(replica) = HostObject::compose_replica(&container["Labels"]).filter(|replica| objects.contains(replica)) {
+                survey.objects.insert(replica);
+                continue;
+            }
+            if let Some((listed, requested)) = ComposeService::of(&container["Labels"]).zip(compose_service.as_ref()) {
+                survey.has_project |= listed.project == requested.project;
+                if listed == *requested {
+                    survey.replica_ports.extend(reservation_of(container).ports);
+                }
+            }
+            if !is_task(container) && container["State"] != "exited" && container["State"] != "dead" {
+                survey.containers.push(reservation_of(container));
             }
         }
         let images = self.fetch_from_engine(Method::GET, &Target::unversioned("/images/json").with_query("?all=1"), Bytes::new()).await?;
         survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
-        if let Some(project) = compose_project {
-            let query = Filters::default().query_with("label", &format!("{LABEL_COMPOSE_PROJECT}={project}"));
-            let listed = self.inspect_object(&Target::unversioned("/volumes").with_query(query)).await?.unwrap_or_default();
-            survey.has_project_volume = listed["Volumes"].as_array().into_iter().flatten().any(|volume| requested_volume(volume).is_none());
-        }
         for object in objects {
             if let HostObject::Volume(name) = &object
                 && let Some(placeholder) = self.inspect_object(&Target::unversioned(format!("/volumes/{}", placeholder_name(name)))).await?
@@ -176,6 +191,10 @@ impl Gateway {
             }
             HostObject::Path(path) => {
                 matches!(self.engine.endpoint(), Endpoint::Unix(_)) && tokio::fs::symlink_metadata(path).await.is_ok()
+            }
+            HostObject::Address(address) => {
+                let interfaces = interfaces().map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, chain(&error)))?;
+                interfaces.iter().any(|interface| interface.addresses.contains(address))
             }
             // The caller looks for these.
             HostObject::Volume(_) | HostObject::ComposeReplica(_) => false,

@@ -49,7 +49,7 @@ pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_co
 pub use defaults::insert_defaults;
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
-pub use scheduler::standalone::{PlaceContainerError, place_container};
+pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};

@@ -113,6 +113,8 @@ pub const INTERNAL_STREAM: &str = "/internal/stream";
 pub const INTERNAL_TASK_CONTAINER: &str = "/internal/task-container";
 /// `()` → `Vec<NodeSummary>`. Responds with 403 while remote access is off.
 pub const INTERNAL_NODES: &str = "/internal/nodes";
+/// Constraints → the `NodeId`s that satisfy them, whatever their state and availability.
+pub const INTERNAL_MATCHING_NODES: &str = "/internal/matching-nodes";
 /// `ContainerPlacement` → `NodeId`. A 409 says why no node fits.
 pub const INTERNAL_PLACE_CONTAINER: &str = "/internal/place-container";
 /// `(NodeId, ImageName)` → `Option<ImageGrant>`.

@@ -24,7 +24,4 @@ pub struct ContainerPlacement {
     pub reservation: ContainerReservation,
     /// The nodes to choose from, with the standalone containers on them.
     pub candidates: BTreeMap<NodeId, Vec<ContainerReservation>>,
-    /// Nodes that did not respond and may have data of the container, with the name of that data. The placement fails if one of them
-    /// satisfies the constraints, because the container would start with an empty volume elsewhere.
-    pub unsearched: BTreeMap<NodeId, String>,
 }

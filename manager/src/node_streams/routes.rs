@@ -24,6 +24,7 @@ pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
         .route(paths::INTERNAL_STREAM, post(open))
         .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
         .route(paths::INTERNAL_NODES, post(list_nodes))
+        .route(paths::INTERNAL_MATCHING_NODES, post(matching_nodes))
         .route(paths::INTERNAL_PLACE_CONTAINER, post(place_container))
         .route(paths::INTERNAL_IMAGE_GRANT, post(grant))
         .route(paths::INTERNAL_ACCESS_RECORD, post(move |streams, record| record_access(streams, node_id, record)))
@@ -40,6 +41,14 @@ async fn locate(State(streams): State<NodeStreams>, Json(name): Json<String>) ->
 
 async fn list_nodes(State(streams): State<NodeStreams>, Json(()): Json<()>) -> Result<Json<Vec<NodeSummary>>, CallError> {
     Ok(Json(streams.list_nodes()?))
+}
+
+async fn matching_nodes(
+    State(streams): State<NodeStreams>,
+    Json(constraints): Json<Vec<String>>,
+) -> Result<Json<BTreeSet<NodeId>>, CallError> {
+    let nodes = swarm_planner::matching_nodes(&streams.store.state(), &constraints);
+    nodes.map(Json).map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
 async fn place_container(State(streams): State<NodeStreams>, Json(placement): Json<ContainerPlacement>) -> Result<Json<NodeId>, CallError> {

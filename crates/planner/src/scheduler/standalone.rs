@@ -19,11 +19,15 @@ pub enum PlaceContainerError {
     Constraint(#[from] ConstraintError),
     #[error("port {port}/{protocol} is published by a service on all nodes")]
     IngressPort { protocol: PortProtocol, port: u32 },
-    #[error("node {hostname} does not respond, and may have {data}; exclude it with a constraint, or remove the node")]
-    Unsearched { hostname: String, data: String },
     /// Holds the text that a pending task would have.
     #[error("{0}")]
     NoNode(String),
+}
+
+/// Returns the nodes that satisfy the constraints, including those that take no containers now.
+pub fn matching_nodes(state: &State, constraints: &[String]) -> Result<BTreeSet<NodeId>, ConstraintError> {
+    let constraints = parse_constraints(constraints)?;
+    Ok(state.nodes().filter(|node| constraints.iter().all(|constraint| constraint.matches(node))).map(|node| node.api.id).collect())
 }
 
 /// Returns the fitting candidate with the fewest tasks and containers.
@@ -35,11 +39,6 @@ pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
     let template = template_of(placement);
-    for (node, data) in &placement.unsearched {
-        if let Some(node) = state.node(*node).filter(|node| template.fits(node)) {
-            return Err(PlaceContainerError::Unsearched { hostname: node.api.description.hostname.clone(), data: data.clone() });
-        }
-    }
     let (mut templates, mut loads) = (Templates::default(), Loads::default());
     state.specs().for_each(|spec| templates.insert(spec));
     for (id, containers) in &placement.candidates {
