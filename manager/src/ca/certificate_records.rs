@@ -3,7 +3,10 @@
 //! The node's object gets the digest of the new key. `Cluster::certificates_until` bounds the expiry of all certificates, and a removed
 //! node stays on the deny list until then. The bound includes a margin, so that a thousand concurrent renewals do not conflict over it.
 
-use super::{AdmitError, Authority, routes::require_node, signing::no_cluster};
+use super::{
+    AdmitError, Authority,
+    signing::{no_cluster, require_node},
+};
 use crate::{
     server::{CallError, Msgpack},
     store::{Leadership, ProposeError, Store},

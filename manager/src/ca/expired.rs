@@ -4,45 +4,26 @@
 //! request's signature proves that key, and the new certificate is useless without it.
 //!
 //! Invariants:
-//! - The operator opens the [`RenewalWindow`], because only the operator knows that the clocks are right and the hosts are still trusted.
+//! - The operator opens the [`RenewalWindow`](super::RenewalWindow), because only the operator knows that the clocks are right and the hosts are still trusted.
 //! - The state must list the node with that key. A removed node and a replaced key get nothing.
 //! - Without a leader, only the members of the Raft group get certificates. They need them for an election.
 
 use super::{
     Authority, issue_with_root_key_first,
-    routes::{renew_response, require_node},
-    signing::requested_key,
+    routes::renew_response,
+    signing::{requested_key, require_node},
 };
 use crate::{server::CallError, store::Leadership};
 use axum::{Json, extract::State as AxumState};
 use http::StatusCode;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{RenewExpiredRequest, RenewResponse};
 use swarm_state::{Node, State};
 use swarm_types::NodeId;
-use tokio::{sync::watch, time::Instant};
-
-/// Leaves time to switch on the remaining hosts. The operator can repeat the command.
-const WINDOW: Duration = Duration::from_secs(3600);
 
 const WINDOW_CLOSED: &str = "an expired certificate is renewed only within an hour after `swarm ca --renew-expired` on a manager";
 const NOT_LISTED: &str = "the swarm does not list this node with this key; leave the swarm and join again";
-
-/// The time during which this manager renews expired certificates. It is not replicated, because there may be no leader. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub struct RenewalWindow(watch::Sender<Option<Instant>>);
-
-impl RenewalWindow {
-    pub(crate) fn open(&self) {
-        tracing::warn!(duration = ?WINDOW, "the operator permits the renewal of expired certificates");
-        self.0.send_replace(Some(Instant::now() + WINDOW));
-    }
-
-    fn is_open(&self) -> bool {
-        self.0.borrow().is_some_and(|until| Instant::now() < until)
-    }
-}
 
 /// Renews the expired certificate of another node.
 ///
@@ -97,14 +78,15 @@ impl Authority {
 mod tests {
     use super::*;
     use crate::{
-        ca::{rotation::tests as fixtures, sign},
+        ca::{renewal_window::WINDOW, rotation::tests as fixtures, sign},
         peer::Peers,
         store::testing::LocalLog,
     };
-    use std::sync::Arc;
+    use std::{sync::Arc, time::Duration};
     use swarm_pki::NodeKey;
     use swarm_state::Batch;
     use swarm_types::{Actor, Role};
+    use tokio::sync::watch;
 
     const DAY: Duration = Duration::from_secs(86_400);
 

@@ -3,7 +3,7 @@
 use super::{
     admit::admit,
     certificate_records,
-    signing::{Authority, issue_certificate, no_cluster, requested_key},
+    signing::{Authority, issue_certificate, no_cluster, requested_key, require_node},
 };
 use crate::{
     server::{CallError, PeerAddr},
@@ -11,11 +11,11 @@ use crate::{
 };
 use axum::{Extension, Json, body::Body, extract::State as AxumState, response::IntoResponse, response::Response};
 use http::{Request, StatusCode, header};
-use std::{sync::Arc, time::SystemTime};
+use std::time::SystemTime;
 use swarm_pki::{NodeIdentity, Peer};
-use swarm_protocol::{CertificateRecord, ErrorCode, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
+use swarm_protocol::{CertificateRecord, IssueRequest, NO_LEADER, RenewRequest, RenewResponse, paths};
 use swarm_state::{Node, State};
-use swarm_types::{NodeId, Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
+use swarm_types::{Timestamp, limits::NODE_MESSAGE_BYTES_MAX};
 
 /// A request holds only a CSR and a token.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -49,14 +49,6 @@ pub async fn renew(
 ) -> Result<Json<RenewResponse>, CallError> {
     let identity = peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))?;
     authority.renew(identity, &request.csr).await.map(Json)
-}
-
-pub(super) fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
-    let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
-    node.ok_or_else(|| {
-        let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
-        CallError { code: Some(ErrorCode::NodeRemoved), ..CallError::new(StatusCode::FORBIDDEN, text) }
-    })
 }
 
 pub(super) fn renew_response(state: &State, node: &Node, certificate: String) -> Result<RenewResponse, CallError> {

@@ -1,9 +1,9 @@
 //! Signs node certificates, with the root key in the state or through an external CA.
 
 use super::{
-    RenewalWindow,
     authorization::state_index,
     external::{self, ExternalCaClient},
+    renewal_window::RenewalWindow,
 };
 use crate::{peer::Peers, raft::check_clock_for_signing, server::CallError, store::Store};
 use http::StatusCode;
@@ -12,7 +12,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 use swarm_pki::{NodeSubject, RootCa, SignError};
-use swarm_state::{Cluster, State};
+use swarm_protocol::ErrorCode;
+use swarm_state::{Cluster, Node, State};
 use swarm_types::{NodeId, Role, Timestamp};
 
 /// The state shared by the CA's handlers.
@@ -77,6 +78,14 @@ pub(crate) async fn issue_with_root_key_first(
         Ok(chain) => Ok(chain),
         Err(_) => issue_certificate(peers, state, csr, node_id, role, now).await,
     }
+}
+
+pub(super) fn require_node<'a>(state: &'a State, node_id: &str) -> Result<&'a Arc<Node>, CallError> {
+    let node = NodeId::parse(node_id).ok().and_then(|id| state.node(id));
+    node.ok_or_else(|| {
+        let text = format!("rpc error: code = NotFound desc = node {node_id} not found when attempting to renew certificate");
+        CallError { code: Some(ErrorCode::NodeRemoved), ..CallError::new(StatusCode::FORBIDDEN, text) }
+    })
 }
 
 /// Returns the digest of the key in a request, or 400.
