@@ -65,11 +65,16 @@ const INGRESS_NAME: &str = "ingress";
 /// Runs the manager until it is stopped, and returns the exit code. After an error the agent restarts the manager.
 pub fn run(config: Config) -> LocalBoxFuture<'static, Result<u8>> {
     // An optimized build compiles an `async fn` in the crate that awaits it. Without the box it compiles most of this crate twice.
-    Box::pin(prepare_and_start(config))
+    Box::pin(async {
+        let lock = ProcessLock::take(&config.socket)?;
+        tokio::select! {
+            code = prepare_and_start(config) => code,
+            () = lock.until_deleted() => bail!("the state directory of this manager was deleted"),
+        }
+    })
 }
 
 async fn prepare_and_start(config: Config) -> Result<u8> {
-    let _lock = ProcessLock::take(&config.socket)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&config.state_dir).context("could not create the state directory")?;
     fs::set_permissions(&config.state_dir, fs::Permissions::from_mode(0o700)).context("could not protect the state directory")?;
     DiskSpace::new(&config.state_dir).wait_for_space().await;

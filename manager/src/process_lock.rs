@@ -11,14 +11,18 @@ use nix::{
 };
 use std::{
     fs::{File, OpenOptions},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::Path,
+    time::Duration,
 };
+
+/// An operator needs longer than this to start an agent again, whose new manager needs the port.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Holds the lock until dropped. This process must not open the file a second time: closing any descriptor of it releases the lock.
 #[derive(Debug)]
 pub struct ProcessLock {
-    _file: File,
+    file: File,
 }
 
 impl ProcessLock {
@@ -29,13 +33,21 @@ impl ProcessLock {
         let options = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         let file = options.with_context(failed)?;
         match fcntl(&file, FcntlArg::F_SETLK(&whole_file())) {
-            Ok(_) => Ok(Self { _file: file }),
+            Ok(_) => Ok(Self { file }),
             Err(Errno::EAGAIN | Errno::EACCES) => {
                 let mut held = whole_file();
                 fcntl(&file, FcntlArg::F_GETLK(&mut held)).with_context(failed)?;
                 bail!("another manager (process {}) holds {}", held.l_pid, path.display())
             }
             Err(errno) => Err(errno).with_context(failed),
+        }
+    }
+
+    /// Waits until the lock file is deleted, as it is with the agent's state directory. No agent can find this process any more, and its
+    /// log is no longer durable.
+    pub async fn until_deleted(&self) {
+        while !self.file.metadata().is_ok_and(|file| file.nlink() == 0) {
+            tokio::time::sleep(DELETION_CHECK_INTERVAL).await;
         }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("a cluster that was forced in a partition supersedes the old one", forced_in_a_partition),
         ("a restore leaves the state of a locked manager alone", restore_beside_a_locked_manager),
         ("a state that was set aside runs again", set_aside_state_runs_again),
+        ("a manager exits when its state directory is deleted", manager_exits_without_its_state),
     ];
     vec![Scenario::new("recovery", CheckOrder::Sequence, || Cluster::with_faults(Testbed::up(HOSTS)?)?.form(3, 1), checks)]
 }
@@ -169,4 +170,19 @@ fn set_aside_state_runs_again(cluster: &Cluster) -> Result<()> {
     cluster.swarm(2, &["init", "--force-new-cluster"])?.ok()?;
     ensure!(config_names(cluster, 2)?.contains("old-side"), "the state lacks its last write");
     Ok(())
+}
+
+/// The manager outlives its agent, and would keep the port from the next one.
+fn manager_exits_without_its_state(cluster: &Cluster) -> Result<()> {
+    let agent = cluster.agent(2);
+    let manager = agent.manager().context("no manager runs")?;
+    agent.stop()?;
+    // The tmpfs of the secrets is a mount point, and stays.
+    cluster.host(2).sh(&format!("find '{}' -mindepth 1 ! -name files -delete", agent.state_dir().display()))?.ok()?;
+    cluster.until("the end of the manager", TIMEOUT, || {
+        ensure!(!manager.alive(), "it still runs");
+        Ok(())
+    })?;
+    agent.start_again()?;
+    cluster.init(2)
 }

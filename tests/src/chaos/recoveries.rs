@@ -63,9 +63,13 @@ fn delete_state(cluster: &Cluster, host: u8) -> Result<String> {
     let agent = cluster.agent(host);
     let former = node_id(agent)?;
     agent.kill()?;
-    agent.manager().map_or(Ok(()), |manager| manager.kill())?;
+    let manager = agent.manager();
     // The directory and the tmpfs of the secrets in it are mount points, and stay.
     cluster.host(host).sh(&format!("find '{}' -mindepth 1 ! -name files -delete", agent.state_dir().display()))?.ok()?;
+    cluster.until("the end of the manager", RECOVERY_TIMEOUT, || {
+        ensure!(!manager.as_ref().is_some_and(|manager| manager.alive()), "it runs without its state");
+        Ok(())
+    })?;
     agent.start_again()?;
     Ok(former)
 }
