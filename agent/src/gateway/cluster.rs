@@ -8,6 +8,7 @@ use super::{
     Gateway, Scope, Target,
     container_order::{clock_offset, convert_creation_times, now_nanos},
     filters::Filters,
+    image_names::ImageNames,
     listen::connect_in_process,
     merge::{LABEL_NODE_NAME, MergedRequest, set_entry, set_node_field},
     networks::parse_success,
@@ -33,7 +34,7 @@ use hyper::body::Incoming;
 use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use swarm_protocol::{
-    images::{ImageList, ImageName, SearchKind},
+    images::{ImageName, SearchKind},
     node_stream::{AccessRecord, NodeSummary},
     paths,
 };
@@ -241,22 +242,19 @@ impl Gateway {
         Ok(())
     }
 
-    /// Keeps the name of an image from a node that does not have it.
-    async fn check_image_is_on(&self, node: &NodeSummary, request: MergedRequest, target: &Target) -> Result<(), ApiError> {
-        let image = target.path.strip_prefix("/images/").filter(|_| request.names_one_object() && !self.is_this_node(node.id));
-        let Some(image) = image else { return Ok(()) };
-        let image = image.strip_suffix("/json").filter(|_| request == MergedRequest::Inspection).unwrap_or(image);
+    /// Returns the request for one node, without the names of images that the node lacks. `None`: the node has nothing to list.
+    async fn hide_other_images(&self, node: &NodeSummary, request: MergedRequest, target: &Target) -> Result<Option<Target>, ApiError> {
+        let Some(names) = ImageNames::in_request(request, target).filter(|_| !self.is_this_node(node.id)) else {
+            return Ok(Some(target.clone()));
+        };
         let list = Target::unversioned("/images/json").with_query("?all=1");
         let list = timeout(NODE_TIMEOUT, self.fetch_from_node(node, Method::GET, &list, Bytes::new())).await;
         let list = list.map_err(|_| timed_out(NODE_TIMEOUT))??;
-        match parse_success::<ImageList>(&list).ok_or_else(invalid_response)?.id_of(image) {
-            Some(_) => Ok(()),
-            None => Err(ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {image}"))),
-        }
+        names.restrict_to(&parse_success(&list).ok_or_else(invalid_response)?)
     }
 
     async fn fetch_part(&self, node: &NodeSummary, request: MergedRequest, method: Method, target: &Target) -> Result<Value, ApiError> {
-        self.check_image_is_on(node, request, target).await?;
+        let Some(target) = &self.hide_other_images(node, request, target).await? else { return Ok(Value::Array(Vec::new())) };
         let stream = self.connect_to(node).await?;
         if method != Method::GET {
             let operation = if request == MergedRequest::Prune { "prune" } else { "remove-image" };

@@ -26,6 +26,7 @@ mod engine;
 mod engine_swarm;
 mod events;
 mod filters;
+mod image_names;
 mod image_pinning;
 mod info;
 pub mod listen;
