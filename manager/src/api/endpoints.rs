@@ -197,7 +197,8 @@ mod tests {
     #[test]
     fn only_reads_without_reachability_are_local() {
         for Endpoint { method, path, handler, .. } in ENDPOINTS {
-            assert_eq!(matches!(handler, Write(_)), *method != "GET" && *path != "/swarm/backup", "{method} {path}");
+            let changes_no_state = ["/swarm/backup", "/swarm/renew-expired"].contains(path);
+            assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
             assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
         }
     }

@@ -90,24 +90,20 @@ async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     until("it names its clock", || renew(1)?.1["message"].as_str()?.ends_with(": set the clock").then_some(()));
 }
 
+/// The planner's scenarios test that the timeouts then begin again.
 #[tokio::test]
-async fn a_forward_step_of_the_clock_does_not_pause_an_update() {
+async fn the_planner_notices_a_forward_step_of_the_clock() {
     let world = world(1).await;
     let manager = &world.managers[0];
-    let spec = |name: &str, image: &str| json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": image}}});
     let create = |name: &str| {
-        let (status, created) = manager.request("POST", "/services/create", Some(&spec(name, "image:1")));
+        let spec = json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "image:1"}}});
+        let (status, created) = manager.request("POST", "/services/create", Some(&spec));
         assert_eq!(status, 201, "{created}");
         let has_task = |tasks: Value| tasks.as_array()?.iter().any(|task| task["ServiceID"] == created["ID"]).then_some(());
         until("the planner creates the task", || has_task(manager.request("GET", "/tasks", None).1));
     };
-    let service = || manager.request("GET", "/services/web", None).1;
     create("web");
-    let path = format!("/services/web/update?version={}", service()["Version"]["Index"]);
-    assert_eq!(manager.request("POST", &path, Some(&spec("web", "image:2"))).0, 200);
-    // No agent runs, so the new task stays pending until its progress deadline.
-    until("the update starts", || (service()["UpdateStatus"]["State"] == "updating").then_some(()));
     manager.set_clock(2 * HOUR);
     create("later");
-    assert_eq!(service()["UpdateStatus"]["State"], "updating");
+    until("the planner logs the step", || manager.printed().contains("the clock stepped forward").then_some(()));
 }
