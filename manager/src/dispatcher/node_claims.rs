@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use swarm_state::Node;
-use swarm_types::{GenericResource, NodeState};
+use swarm_types::GenericResource;
 
 /// Far above any real count. The scheduler adds the counts of one kind, and the sum must not overflow.
 const GENERIC_COUNT_MAX: i64 = 1 << 40;
@@ -23,12 +23,14 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(stored: &Node, c
     }
     // The hostname selects a node in constraints. A new node may have any hostname, because the operator has admitted it.
     let (old, new) = (&stored.api.description.hostname, &mut claimed.api.description.hostname);
-    if !old.is_empty()
-        && old != new
-        && let Some(holder) = others().find(|other| other.api.description.hostname == *new && other.api.status.state != NodeState::Down)
-    {
-        refusals.push(format!("node {} has the hostname {new}", holder.id()));
-        new.clone_from(old);
+    if !old.is_empty() && old != new {
+        // Constraints ignore case. An empty name would make the next claim look like a new node's.
+        let holder = others().find(|other| other.api.description.hostname.to_lowercase() == new.to_lowercase());
+        let refusal = holder.map(|holder| format!("node {} has the hostname {new}", holder.id()));
+        if let Some(refusal) = refusal.or_else(|| new.is_empty().then(|| "the hostname is empty".to_owned())) {
+            refusals.push(refusal);
+            new.clone_from(old);
+        }
     }
     if let Some(address) = claimed.data_path_addr.take_if(|address| !is_host_address(*address)) {
         refusals.push(format!("the data path address {address} is not that of one host"));
@@ -51,7 +53,7 @@ fn is_host_address(address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::{NodeId, Timestamp, TunnelEndpoint};
+    use swarm_types::{NodeId, NodeState, Timestamp, TunnelEndpoint};
 
     fn node(number: u8, state: NodeState) -> Node {
         let node = swarm_fixtures::node(NodeId::from_random([number; 16]), &format!("h{number}"), state, Timestamp::default());
@@ -71,7 +73,7 @@ mod tests {
         for (number, is_stored) in [(1, true), (2, false), (3, false), (4, true)] {
             check("key", is_stored, &|node| node.tunnel = Some(TunnelEndpoint { public_key: [number; 32], port: 2 }));
         }
-        for (hostname, is_stored) in [("h2", false), ("h3", true), ("h4", true)] {
+        for (hostname, is_stored) in [("h2", false), ("H2", false), ("h3", false), ("", false), ("h4", true)] {
             check(hostname, is_stored, &|node| node.api.description.hostname = hostname.into());
         }
         for (address, is_stored) in
