@@ -13,6 +13,7 @@ use crate::registry::{self, Registry};
 const CHECKS: &[Check<Cluster>] = &[
     ("a worker does not choose the image of another node", workers_do_not_choose_images),
     ("a prune keeps the tag and the service", a_prune_keeps_the_tag),
+    ("a prune keeps a pinned build whose tag has moved", a_prune_keeps_a_pinned_build),
     ("a build on a manager runs everywhere, rolls and rolls back", |cluster| builds_run_everywhere(cluster, 1, "shop")),
     ("a build on a worker with the containerd store runs everywhere", |cluster| {
         trusting_workers(cluster, |cluster| builds_run_everywhere(cluster, 3, "cart"))
@@ -208,6 +209,21 @@ fn a_prune_keeps_the_tag(cluster: &Cluster) -> Result<()> {
     };
     check(1, "kiosk")?;
     trusting_workers(cluster, |_| check(3, "stall"))
+}
+
+fn a_prune_keeps_a_pinned_build(cluster: &Cluster) -> Result<()> {
+    build(cluster, 1, "batch", 1)?;
+    swarm_stdout(cluster, "service create --detach --name batch --replicas 0 --stop-grace-period 0s batch")?;
+    build(cluster, 1, "batch", 2)?;
+    cluster.until("the agent's tag", swarm_tests::TIMEOUT, || {
+        let tags = sh(cluster, 1, "$DOCKER images --format '{{.Tag}}' batch")?.ok()?;
+        ensure!(tags.contains("pinned-"), "{tags}");
+        Ok(())
+    })?;
+    cluster.host(1).docker(&["image", "prune", "-f", "--filter", "label=build=batch"])?.ok()?;
+    swarm_stdout(cluster, "service scale --detach batch=1")?;
+    wait_for_version(cluster, "batch", 1, 1)?;
+    remove(cluster, &["batch"])
 }
 
 fn settings_limit_the_sources(cluster: &Cluster) -> Result<()> {

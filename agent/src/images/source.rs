@@ -152,6 +152,16 @@ impl Images {
             (false, true) if query.name.digest().is_none() => self.engine.remove(&tag).await?,
             _ => {}
         }
+        if !needs_agent_tag(&image, &pinned) {
+            let kept = async {
+                self.tag_times.record_pin(pinned, &image).await?;
+                // Some builders report no event when they move a tag.
+                self.tag_times.ensure_pins_are_tagged(&self.engine).await
+            };
+            if let Err(error) = kept.await {
+                tracing::warn!(image = %query.name, error = %chain(&error), "could not protect the pinned builds from a prune");
+            }
+        }
         image.diff_ids().for_each(|diff_id| cache(&self.outgoing.offered_layers, &format!("{} {diff_id}", query.name), image.id.clone()));
         Ok(manifest)
     }

@@ -2,8 +2,14 @@
 //! nodes. The engine keeps only one time for all tags of an image, and forgets its events.
 //!
 //! The record of a pinned name outlives the agent's tag. In the containerd store nothing else leads from the digest of a config to the image.
+//!
+//! On the classic store a pinned build has only the operator's tag. It gets the agent's tag when the next build takes that one, because
+//! `docker image prune` would otherwise delete an image that a service or a rollback needs.
 
-use super::{ImageError, engine::ImageEngine};
+use super::{
+    ImageError,
+    engine::{EngineImage, ImageEngine},
+};
 use crate::chain;
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
@@ -20,6 +26,8 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) struct TagTimes {
     path: PathBuf,
+    /// Keeps the writes of the file in the order of the changes.
+    save_lock: tokio::sync::Mutex<()>,
     /// The time of each tag, and the engine's id of its image.
     tags: Mutex<BTreeMap<ImageName, (Timestamp, String)>>,
 }
@@ -33,7 +41,7 @@ impl TagTimes {
             }
             BTreeMap::new()
         });
-        Self { path, tags: Mutex::new(tags) }
+        Self { path, save_lock: tokio::sync::Mutex::default(), tags: Mutex::new(tags) }
     }
 
     pub(super) fn get(&self, name: &ImageName, id: &str) -> Option<Timestamp> {
@@ -53,12 +61,15 @@ impl TagTimes {
             Some(name) => name.digest().is_some().then_some(name)?,
             None => ImageName::parse(tag)?,
         };
-        let time = Timestamp::from_nanos(event["timeNano"].as_i64()?);
+        self.insert(name, Timestamp::from_nanos(event["timeNano"].as_i64()?), event["Actor"]["ID"].as_str()?)
+    }
+
+    fn insert(&self, name: ImageName, time: Timestamp, id: &str) -> Option<Vec<u8>> {
         let mut tags = self.tags.lock().expect("the lock is not poisoned");
         if tags.get(&name).is_some_and(|(known, _)| *known >= time) {
             return None;
         }
-        tags.insert(name, (time, event["Actor"]["ID"].as_str()?.to_owned()));
+        tags.insert(name, (time, id.to_owned()));
         if tags.len() > TAGS_MAX {
             let oldest = tags.values().map(|(time, _)| *time).min();
             tags.retain(|_, (time, _)| Some(*time) != oldest);
@@ -66,7 +77,29 @@ impl TagTimes {
         Some(serde_json::to_vec(&*tags).expect("the keys are texts"))
     }
 
-    async fn save(&self, content: Vec<u8>) -> io::Result<()> {
+    /// Records a pin that has no tag of the agent.
+    pub(super) async fn record_pin(&self, name: ImageName, image: &EngineImage) -> io::Result<()> {
+        let _saving = self.save_lock.lock().await;
+        self.save(self.insert(name, image.tagged_at(), &image.id)).await
+    }
+
+    /// Gives the agent's tag to each pinned build that has lost its last tag.
+    pub(super) async fn ensure_pins_are_tagged(&self, engine: &ImageEngine) -> Result<(), ImageError> {
+        let mut pins = self.pins();
+        pins.retain(|name, id| name.digest() == Some(id));
+        if pins.is_empty() {
+            return Ok(());
+        }
+        let mut untagged = engine.list().await?.0;
+        untagged.retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
+        for (name, id) in pins.iter().filter(|(_, id)| untagged.iter().any(|image| image.id == **id)) {
+            engine.tag(id, &name.agent_tag()).await?;
+        }
+        Ok(())
+    }
+
+    async fn save(&self, content: Option<Vec<u8>>) -> io::Result<()> {
+        let Some(content) = content else { return Ok(()) };
         let temporary = self.path.with_extension("new");
         tokio::fs::write(&temporary, content).await?;
         tokio::fs::rename(temporary, &self.path).await
@@ -84,12 +117,14 @@ impl TagTimes {
 
     async fn follow_events(&self, engine: &ImageEngine) -> Result<(), ImageError> {
         let mut lines = StreamReader::new(engine.tag_events().await?.into_data_stream().map_err(io::Error::other)).lines();
+        self.ensure_pins_are_tagged(engine).await?;
         while let Some(line) = lines.next_line().await? {
-            if let Some(content) = self.record(&serde_json::from_str(&line)?)
-                && let Err(error) = self.save(content).await
-            {
+            let saving = self.save_lock.lock().await;
+            if let Err(error) = self.save(self.record(&serde_json::from_str(&line)?)).await {
                 tracing::warn!(%error, "could not store the times of the image tags");
             }
+            drop(saving);
+            self.ensure_pins_are_tagged(engine).await?;
         }
         Ok(())
     }
