@@ -14,8 +14,9 @@ pub(super) const LABEL_RESERVATION: &str = "com.docker.swarm.reservation";
 const LABEL_COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const LABEL_COMPOSE_SERVICE: &str = "com.docker.compose.service";
 const LABEL_COMPOSE_NUMBER: &str = "com.docker.compose.container-number";
+const LABEL_COMPOSE_ONE_OFF: &str = "com.docker.compose.oneoff";
 /// Together they identify a replica of a Compose service, whose successor Compose creates before it removes the replica.
-const COMPOSE_LABELS: [&str; 4] = [LABEL_COMPOSE_PROJECT, LABEL_COMPOSE_SERVICE, LABEL_COMPOSE_NUMBER, "com.docker.compose.oneoff"];
+const COMPOSE_LABELS: [&str; 4] = [LABEL_COMPOSE_PROJECT, LABEL_COMPOSE_SERVICE, LABEL_COMPOSE_NUMBER, LABEL_COMPOSE_ONE_OFF];
 
 /// An object of one host. A container that refers to it goes to a node that has it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,12 +72,18 @@ impl fmt::Display for HostObject {
 pub(super) struct ComposeService {
     pub(super) project: String,
     name: String,
+    /// Whether `compose run` created the container. It is no replica.
+    pub(super) is_one_off: bool,
 }
 
 impl ComposeService {
     pub(super) fn of(labels: &Value) -> Option<Self> {
         let name = labels[LABEL_COMPOSE_SERVICE].as_str().unwrap_or_default().to_owned();
-        Some(Self { project: labels[LABEL_COMPOSE_PROJECT].as_str()?.to_owned(), name })
+        Some(Self {
+            project: labels[LABEL_COMPOSE_PROJECT].as_str()?.to_owned(),
+            name,
+            is_one_off: labels[LABEL_COMPOSE_ONE_OFF] == "True",
+        })
     }
 }
 
@@ -87,6 +94,7 @@ pub(super) struct ContainerNeeds {
     pub(super) objects: BTreeSet<HostObject>,
     /// Names a setting that refers to the host itself, such as a port on its loopback.
     pub(super) host_setting: Option<&'static str>,
+    pub(super) has_anonymous_volume: bool,
     pub(super) compose_service: Option<ComposeService>,
     /// Whether the container is the second or a later replica of its Compose service.
     pub(super) is_further_replica: bool,
@@ -113,6 +121,8 @@ impl ContainerNeeds {
             reservation,
             objects: objects_of(config),
             host_setting: host_setting(host),
+            has_anonymous_volume: config["Volumes"].as_object().is_some_and(|volumes| !volumes.is_empty())
+                || items(&host["Mounts"]).any(|mount| mount["Type"] == "volume" && mount["Source"].as_str().is_none_or(str::is_empty)),
             compose_service: ComposeService::of(&config["Labels"]),
             is_further_replica: config["Labels"][LABEL_COMPOSE_NUMBER].as_str().is_some_and(|number| number != "1"),
         })

@@ -49,7 +49,7 @@ impl PlacementInput<'_> {
         } else if self.needs.compose_service.is_some() && !is_spread_on_request {
             let with_project: Vec<_> = nodes.iter().copied().filter(|(_, report)| report.has_project).collect();
             vec![self.as_on_one_host(&own), self.as_on_one_host(&with_project), self.by_load(&nodes)]
-        } else if missing.iter().any(|object| object.holds_data()) {
+        } else if self.needs.has_anonymous_volume || missing.iter().any(|object| object.holds_data()) {
             // A later container may need the new volume together with a path.
             vec![self.by_load(&own), self.by_load(&nodes)]
         } else {

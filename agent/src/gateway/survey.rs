@@ -136,7 +136,7 @@ impl Gateway {
             }
             if let Some((listed, requested)) = ComposeService::of(&container["Labels"]).zip(compose_service.as_ref()) {
                 survey.has_project |= listed.project == requested.project;
-                if listed == *requested {
+                if listed == *requested && !listed.is_one_off {
                     survey.replica_ports.extend(reservation_of(container).ports);
                 }
             }
