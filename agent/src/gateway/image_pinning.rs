@@ -49,9 +49,15 @@ impl Gateway {
         let (mut head, incoming) = request.into_parts();
         let mut bytes = body::read(incoming).await?;
         let (mut spec, mut warning) = (serde_json::from_slice::<Value>(&bytes).unwrap_or_default(), None);
-        if let Some(name) = self.changed_tag(&spec, target).await {
+        if let Some((name, stored)) = self.changed_tag(&spec, target).await {
             match self.resolve_tag(&name, &head.headers).await {
                 Some(distribution) => bytes = pin_spec(&mut spec, &name, &distribution).to_string().into(),
+                // Without its pin the next such update would change nothing, and could not be told from one that names no image.
+                None if stored.starts_with(&format!("{name}@")) => {
+                    spec["TaskTemplate"]["ContainerSpec"]["Image"] = stored.into();
+                    bytes = spec.to_string().into();
+                    warning = Some(format!("image {name} could not be accessed on a registry, so the service keeps its digest"));
+                }
                 None => warning = Some(unpinned_warning(&name.to_string())),
             }
         }
@@ -69,12 +75,13 @@ impl Gateway {
         Ok(reply::json(StatusCode::OK, &json!({"Warnings": warnings})))
     }
 
-    /// Returns the image of the spec if it has no digest, and differs from the stored one.
-    async fn changed_tag(&self, spec: &Value, target: &Target) -> Option<ImageName> {
+    /// Returns the image of the spec and the stored one, if the former has no digest and they differ.
+    async fn changed_tag(&self, spec: &Value, target: &Target) -> Option<(ImageName, String)> {
         let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
         let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
         let stored = self.query_cluster_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?)).await?;
-        (parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)? != image).then_some(name)
+        let stored = parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
+        (stored != image).then_some((name, stored))
     }
 
     /// Returns what a client would get from `/distribution`.
