@@ -222,6 +222,7 @@ fn with_the_docker_client(cluster: &Cluster) -> Result<()> {
     ensure!(digests[0] != digests[1], "{digests:?}");
     let response = update_like_docker_29(cluster, "dockers", &moving, "")?;
     ensure!(response.contains("could not be accessed on a registry"), "{response}");
+    ensure!(stored_image()?.ends_with(&digests[1]), "a failed lookup dropped the pin");
     remove(cluster, &["dockers"])
 }
 
