@@ -62,6 +62,25 @@ fn wait_for_refused_writes(cluster: &Cluster, number: u8, successor: u8) -> Resu
     })
 }
 
+fn wait_for_sealed_key(cluster: &Cluster, number: u8, is_sealed: bool) -> Result<()> {
+    cluster.until("the effect of autolock", TIMEOUT, || {
+        let text = std::fs::read_to_string(cluster.agent(number).state_dir().join("certificates/swarm-node.key"))?;
+        ensure!(text.contains("BEGIN PRIVATE KEY") != is_sealed, "the key of h{number} is unchanged");
+        Ok(())
+    })
+}
+
+fn unlock(cluster: &Cluster, number: u8, key: &str) -> Result<()> {
+    cluster.until("a locked manager", TIMEOUT, || {
+        let info = swarm_info(cluster.agent(number))?;
+        ensure!(info["LocalNodeState"] == "locked", "{info}");
+        Ok(())
+    })?;
+    let mut command = cluster.agent(number).swarm_command()?;
+    command.arg("unlock");
+    run_with_input(command, key.as_bytes())?.ok().map(drop)
+}
+
 fn all_clocks_behind(cluster: &Cluster) -> Result<()> {
     restart_all_with_clock(cluster, -120 * DAY)?;
     wait_for_sessions(cluster)?;
@@ -72,7 +91,11 @@ fn all_clocks_behind(cluster: &Cluster) -> Result<()> {
 }
 
 fn off_for_100_days(cluster: &Cluster) -> Result<()> {
+    cluster.until("a leader", TIMEOUT, || swarm_stdout(cluster, "update --autolock"))?;
+    let key = swarm_stdout(cluster, "unlock-key --quiet")?;
+    (1..=3).try_for_each(|number| wait_for_sealed_key(cluster, number, true))?;
     restart_all_with_clock(cluster, 100 * DAY)?;
+    (1..=3).try_for_each(|number| unlock(cluster, number, &key))?;
     cluster.until("the command in the error", TIMEOUT, || {
         let info = cluster.docker(2, &["info"])?.to_string();
         ensure!(info.contains("run `swarm ca --renew-expired` on a manager"), "{info}");
@@ -80,7 +103,8 @@ fn off_for_100_days(cluster: &Cluster) -> Result<()> {
     })?;
     wait_for_sessions(cluster)?;
     cluster.wait_ready(3, 1)?;
-    cluster.until("a write", TIMEOUT, || write_one(cluster, 3, "revived")?.ok()).map(drop)
+    cluster.until("a write", TIMEOUT, || swarm_stdout(cluster, "update --autolock=false"))?;
+    (1..=3).try_for_each(|number| wait_for_sealed_key(cluster, number, false))
 }
 
 fn forced_in_a_partition(cluster: &Cluster) -> Result<()> {
@@ -125,11 +149,7 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
     write_one(cluster, 1, "after-the-backup")?.ok()?;
     swarm_stdout(cluster, "update --autolock")?;
     let key = swarm_stdout(cluster, "unlock-key --quiet")?;
-    cluster.until("the sealed key", TIMEOUT, || {
-        let text = std::fs::read_to_string(cluster.agent(1).state_dir().join("certificates/swarm-node.key"))?;
-        ensure!(!text.contains("BEGIN PRIVATE KEY"), "it is in clear text");
-        Ok(())
-    })?;
+    wait_for_sealed_key(cluster, 1, true)?;
     cluster.agent(1).manager().context("no manager runs")?.kill()?;
     cluster.swarm(3, &["leave"])?.ok()?;
     cluster.swarm(3, &["restore", "--passphrase-file", &passphrase, &backup])?.ok()?;
@@ -139,18 +159,13 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
         ensure!(cluster.agent(1).log_tail(100).contains(&advice), "the agent has not met the restored swarm");
         Ok(())
     })?;
-    let unlock = || {
-        let mut command = cluster.agent(1).swarm_command()?;
-        command.arg("unlock");
-        run_with_input(command, key.as_bytes())?.ok()
-    };
-    unlock()?;
+    unlock(cluster, 1, &key)?;
     wait_for_refused_writes(cluster, 1, 3)?;
     ensure!(config_names(cluster, 1)?.contains("after-the-backup"), "the locked manager lost a write");
 
     // The operator keeps the state of h1, which supersedes the restored swarm in turn.
     cluster.swarm(1, &["init", "--force-new-cluster"])?.fails_with("run `swarm unlock` to finish")?;
-    unlock()?;
+    unlock(cluster, 1, &key)?;
     cluster.until("a write", TIMEOUT, || write_one(cluster, 1, "kept")?.ok())?;
     expect_findings(cluster, 3, 1, &["epoch: this swarm accepts no writes"])?;
     cluster.until("the worker in the swarm that was kept", LONG_TIMEOUT, || {

@@ -32,8 +32,8 @@ pub(crate) fn no_manager(view: &NodeView) -> ApiError {
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, fault.to_string());
     }
     let message = match (view.state, view.manager) {
-        _ if view.is_expired => EXPIRED,
         (_, ManagerView::Locked) => LOCKED,
+        _ if view.is_expired => EXPIRED,
         (_, ManagerView::NotReady | ManagerView::Ready) => NOT_READY,
         (LocalNodeState::Inactive, _) => NO_SWARM,
         // After a failed join the host is not in a swarm.

@@ -8,7 +8,6 @@ use crate::{
     backend::{self, Endpoint},
     manager_dir::ManagerDir,
 };
-use http::StatusCode;
 use std::{
     path::PathBuf,
     sync::Arc,
@@ -117,12 +116,7 @@ enum RenewError {
 
 impl RenewError {
     fn is_removed(&self) -> bool {
-        matches!(
-            self,
-            Self::Call(
-                RpcError::Status { status: StatusCode::NOT_FOUND, .. } | RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. }
-            )
-        )
+        matches!(self, Self::Call(RpcError::Status { code: Some(ErrorCode::NodeRemoved), .. }))
     }
 
     fn clock_fault(&self) -> Option<ClockFault> {

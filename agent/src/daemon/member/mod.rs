@@ -249,8 +249,9 @@ impl Member {
             _ => clock_fault.filter(|_| session.manager.is_none()).map(|fault| fault.to_string()).unwrap_or_default(),
         };
         let state = match () {
-            () if is_expired || !error.is_empty() => LocalNodeState::Error,
+            // The clients unlock only in this state, and a locked manager renews no expired certificate.
             () if manager_state == Some(ManagerState::Locked) => LocalNodeState::Locked,
+            () if is_expired || !error.is_empty() => LocalNodeState::Error,
             () if self.was_ready => LocalNodeState::Active,
             () => LocalNodeState::Pending,
         };
