@@ -43,8 +43,8 @@ pub(crate) fn superseded(state: &State) -> Option<Finding> {
             "this swarm accepts no writes, because `swarm init --force-new-cluster` or `swarm restore` replaced it with the one at {addr}"
         ),
         format!(
-            "To join that swarm, run `swarm reconnect {addr}` on each manager of this one. To keep this one instead, run \
-             `swarm init --force-new-cluster` here"
+            "To join that swarm, run `swarm reconnect {addr}` on each manager of this one, or `swarm leave --force` and \
+             `swarm join` on a host that it has removed. To keep this one instead, run `swarm init --force-new-cluster` here"
         ),
     ))
 }
@@ -114,7 +114,7 @@ impl EpochAnnouncer {
     pub(crate) async fn run(self) {
         loop {
             let own_addr = self.addresses_rx.borrow().advertise.clone();
-            let announcements = self.former_addrs().into_iter().map(|addr| self.announce(addr, &own_addr));
+            let announcements = self.former_managers().into_iter().map(|manager| self.announce(manager, &own_addr));
             let findings: Vec<_> = join_all(announcements).await.into_iter().flatten().collect();
             for new in findings.iter().filter(|finding| !self.findings_tx.borrow().contains(finding)) {
                 tracing::warn!("{}", describe(new));
@@ -124,24 +124,28 @@ impl EpochAnnouncer {
         }
     }
 
-    fn former_addrs(&self) -> Vec<String> {
+    fn former_managers(&self) -> Vec<RemoteManager> {
         let state = self.store.state();
         // The agent renews the certificate a moment after the epoch has changed.
         let can_prove =
             |cluster: &&Arc<Cluster>| cluster.superseded_by.is_none() && self.identity.current().identity().epoch() == cluster.epoch;
         let former = state.cluster().filter(can_prove).into_iter().flat_map(|cluster| &cluster.former_managers);
         let members = self.store.peers();
-        former.map(|manager| manager.addr.clone()).filter(|addr| members.iter().all(|member| member.addr != *addr)).collect()
+        former.filter(|manager| members.iter().all(|member| member.addr != manager.addr)).cloned().collect()
     }
 
     /// Returns `None` unless a manager of an older epoch responds at `addr`.
-    async fn announce(&self, addr: String, own_addr: &str) -> Option<Finding> {
+    async fn announce(&self, RemoteManager { node_id, addr }: RemoteManager, own_addr: &str) -> Option<Finding> {
         let mut response = self.call(&addr, own_addr).await;
         if let Err(RpcError::Status { leader: Some(leader), .. }) = &response {
             response = self.call(leader, own_addr).await;
         }
         let runs = format!("the manager at {addr} still runs the swarm that this one replaced");
-        let advice = format!("If you need its writes, run `swarm backup` there. Then run `swarm reconnect {own_addr}` there");
+        let next_step = match self.store.state().node(node_id) {
+            Some(_) => format!("`swarm reconnect {own_addr}` there"),
+            None => "`swarm leave --force` there and on each other removed host, which stops their tasks".to_owned(),
+        };
+        let advice = format!("If you need its writes, run `swarm backup` there. Then run {next_step}");
         match response {
             Ok(false) => None,
             Ok(true) => Some(Finding::warning(CHECK, format!("{runs}, and accepts no more writes"), advice)),

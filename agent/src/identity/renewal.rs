@@ -194,8 +194,9 @@ impl Renewal {
                 _ => retry_delay(failures, if is_requested { &ROLE_BACKOFF } else { &AGE_BACKOFF }, rand::random()),
             };
             if self.sleep_unless_changed(wait, clock).await {
-                // The request or the clock changed. Restart the back-off, but keep its first delay.
-                failures = failures.min(1);
+                // The request or the clock changed. Restart the back-off, but keep its first delay. A forced cluster may list a
+                // node that another one has removed.
+                failures = if self.is_removed() { 0 } else { failures.min(1) };
                 continue;
             }
             let previous = self.identity.current();

@@ -191,6 +191,11 @@ impl<T: TaskWorker> Session<T> {
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(delay) => {}
+                // A forced cluster may accept a node that another one has rejected.
+                Some(hinted) = next_hint(&mut hint_rx, ""), if matches!(ended, SessionEnd::Removed | SessionEnd::Refused(_)) => {
+                    candidates = vec![hinted.clone()];
+                    hint = Some(hinted);
+                }
                 // A new list of managers ends the delay, unless the cluster has rejected the node.
                 Ok(()) = self.managers.changed(), if matches!(ended, SessionEnd::TryAnotherManager(_) | SessionEnd::Unreachable(_) | SessionEnd::Clock(_)) => candidates.clear(),
             }
