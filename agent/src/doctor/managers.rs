@@ -90,6 +90,10 @@ fn check_certificate(identity: &NodeIdentity, now: SystemTime) -> Finding {
             "If the clock is right, run `swarm ca --renew-expired` on a manager",
         );
     };
+    if now < identity.not_before {
+        let advice = "Set the clock. If it is right, run `swarm ca --renew-expired` on each manager, and then `swarm ca --rotate`";
+        return Finding::warning("certificate", "the node's certificate begins in the future", advice);
+    }
     let message = format!("the node's certificate has {} days left", left.as_secs() / 86_400);
     if now > identity.renew_at(1.0) {
         return Finding::warning("certificate", message, "Read in the log of swarm-agent why the renewal fails");

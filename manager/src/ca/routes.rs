@@ -60,7 +60,9 @@ impl Authority {
     pub(super) async fn renew(&self, current: &NodeIdentity, csr: &str) -> Result<RenewResponse, CallError> {
         let state = self.linearizable_state().await?;
         // All clocks may be behind. A certificate that begins before the current one would then be expired once they are corrected.
-        self.reissue(&state, require_node(&state, &current.node_id)?, csr, SystemTime::now().max(current.signed_at())).await
+        // While the window is open, the operator vouches for the clocks.
+        let signed_at = if self.renewal_window.is_open() { SystemTime::now() } else { SystemTime::now().max(current.signed_at()) };
+        self.reissue(&state, require_node(&state, &current.node_id)?, csr, signed_at).await
     }
 
     /// Signs and records a certificate for a node of the linearizable `state`.
