@@ -34,6 +34,7 @@ const CONTAINER: &[Rule<ContainerSpec>] = &[
     ("the consistency of a mount has no effect on Linux", |c| c.mounts.iter().any(|m| !matches!(m.consistency.as_str(), "" | "default"))),
     ("the image options of a mount have no effect", |c| c.mounts.iter().any(|m| m.image_options.is_some())),
     ("the isolation has no effect on Linux", |c| !c.isolation.is_empty() && !c.isolation.eq_ignore_ascii_case("default")),
+    ("the credential spec has no effect on Linux", |c| c.privileges.iter().any(|p| p.credential_spec.is_some())),
     ("only the first name after the address of a host entry has an effect", |c| c.hosts.iter().any(|h| h.split_whitespace().count() != 2)),
     ("a fraction of a second in the stop grace period has no effect", |c| c.stop_grace_period.is_some_and(|ns| ns % 1_000_000_000 != 0)),
     ("a seccomp profile has no effect unless the mode is custom", |c| {
