@@ -115,8 +115,10 @@ fn forced_in_a_partition(cluster: &Cluster) -> Result<()> {
             Ok(())
         })
     };
-    create(cluster, &format!("--name single --stop-grace-period 0s {SLEEP}"))?;
+    create(cluster, &format!("--name single --constraint node.hostname==h1 --stop-grace-period 0s {SLEEP}"))?;
     cluster.wait_running("single", 1, TIMEOUT)?;
+    // The old side replaces the task within seconds. The new side would wait a minute, because it loses most of its nodes.
+    swarm_stdout(cluster, "service update --detach --constraint-rm node.hostname==h1 single")?;
     cluster.host(1).disconnect()?;
     cluster.docker(1, &["swarm", "init", "--force-new-cluster"])?.ok()?;
     cluster.until("a write on the old side", TIMEOUT, || write_one(cluster, 2, "old-side")?.ok())?;
