@@ -162,11 +162,14 @@ fn addresses(task: &Value) -> BTreeMap<String, String> {
     attached.filter_map(pair).collect()
 }
 
-/// Checks that each task reaches every other task on each network that they share.
+/// Checks that each task reaches every other task on each network that they share, except the ingress network.
 fn reach_each_other(cluster: &Cluster, containers: &[TaskContainer]) -> Result<()> {
     for (from, to) in containers.iter().flat_map(|from| containers.iter().map(move |to| (from, to))) {
         let own = addresses(&from.task);
-        for (network, address) in addresses(&to.task).iter().filter(|(network, _)| own.contains_key(*network)) {
+        let attachments = from.task["NetworksAttachments"].as_array().into_iter().flatten();
+        let ingress = attachments.filter(|a| a["Network"]["Spec"]["Ingress"] == true).find_map(|a| text_at(a, "/Network/ID"));
+        let is_shared = |network: &String| own.contains_key(network) && ingress.as_ref() != Some(network);
+        for (network, address) in addresses(&to.task).iter().filter(|(network, _)| is_shared(network)) {
             let script = format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {address} {PORT}");
             let response = from.exec(cluster, &["sh", "-c", &script])?;
             ensure!(response.contains(" 200 "), "from {own:?} to {address} on {network}: {response:?}");

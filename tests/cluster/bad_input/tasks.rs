@@ -98,6 +98,7 @@ pub(crate) fn reserved_labels_cannot_be_overridden(setup: &Setup) -> Result<()> 
         "com.docker.swarm.service.name": "web",
         "com.docker.swarm.task.id": "mine",
         "com.docker.swarm.node.id": "mine",
+        "com.docker.swarm.creator": "mine",
         "own": "kept",
     });
     let id = create_service(cluster, 1, &spec)?;
@@ -115,7 +116,9 @@ pub(crate) fn reserved_labels_cannot_be_overridden(setup: &Setup) -> Result<()> 
         ("own", json!("kept")),
     ]
     .into();
-    ensure!(container["Config"]["Labels"] == json!(expected), "{}", container["Config"]["Labels"]);
+    let mut labels = container["Config"]["Labels"].as_object().context("no labels")?.clone();
+    ensure!(labels.remove("com.docker.swarm.creator").is_some_and(|creator| creator != "mine"), "{labels:?}");
+    ensure!(json!(labels) == json!(expected), "{labels:?}");
     ensure!(container["Name"] == format!("/labelled.1.{task_id}"), "{}", container["Name"]);
     remove_service(cluster, 1, "labelled")
 }
