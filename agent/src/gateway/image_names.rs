@@ -2,7 +2,7 @@
 
 use super::{Target, filters::Filters, merge::MergedRequest, status::ApiError};
 use http::StatusCode;
-use swarm_protocol::images::ImageList;
+use swarm_protocol::images::{ImageList, ImageName};
 
 /// The places in which a request names images.
 pub(super) struct ImageNames<'a> {
@@ -39,13 +39,20 @@ impl<'a> ImageNames<'a> {
         if words.is_empty() {
             return Ok(Some(self.target.clone()));
         }
-        let is_known = |word: &&str| if self.selector == "reference" { may_match(images, word) } else { images.id_of(word).is_some() };
+        let is_known = |word: &&str| if self.selector == "reference" { may_match(images, word) } else { may_be_ancestor(images, word) };
         let mut filters = self.filters.clone();
         filters.remove(self.selector);
         let known: Vec<_> = words.into_iter().filter(is_known).collect();
         known.iter().for_each(|word| filters.add(self.selector, word));
         Ok((!known.is_empty()).then(|| self.target.with_query(filters.replace_in(&self.target.query))))
     }
+}
+
+/// A container may have asked for a fetched build of the repository by this name. That build has only the agent's tag.
+fn may_be_ancestor(images: &ImageList, reference: &str) -> bool {
+    let mut copies = images.0.iter().flat_map(|image| image.repo_tags.iter().flatten()).filter_map(|tag| ImageName::from_agent_tag(tag));
+    let has_copy = |name: ImageName| copies.any(|copy| copy.repository() == name.repository());
+    images.id_of(reference).is_some() || ImageName::parse(reference).is_some_and(has_copy)
 }
 
 /// Whether one listed name contains all literal parts of a shell pattern. The engine decides the match itself.
@@ -64,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_node_receives_only_the_names_that_it_has() {
-        let images = serde_json::from_value(json!([{"Id": "sha256:ab12", "RepoTags": ["shop:1"]}])).expect("a list");
+        let images = serde_json::from_value(json!([{"Id": "sha256:ab12", "RepoTags": ["shop:1", "mail:shared-1"]}])).expect("a list");
         for (request, key, given, expected) in [
             (MergedRequest::Images, "reference", &["pay", "shop"][..], "shop"),
             (MergedRequest::Images, "reference", &["sh*:?", "docker.io/library/s[h]op", "*pay*"], "docker.io/library/s[h]op sh*:?"),
@@ -72,6 +79,7 @@ mod tests {
             (MergedRequest::Images, "since", &["pay:1"], "No such image: pay:1"),
             (MergedRequest::Containers, "ancestor", &["pay:1", "shop:1", "ab"], "ab shop:1"),
             (MergedRequest::Containers, "ancestor", &["shop:2"], "nothing"),
+            (MergedRequest::Containers, "ancestor", &["mail:1"], "mail:1"),
         ] {
             let mut filters = Filters::default();
             given.iter().for_each(|word| filters.add(key, word));
