@@ -4,6 +4,7 @@
 //! - A node that fails or does not respond in time causes a warning. A request fails only if it fails on all nodes.
 //! - A pull, a build and the like act on this host. Any other request without a meaning for all nodes is rejected.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Scope, Target,
     container_order::{clock_offset, convert_creation_times, now_nanos},
@@ -11,7 +12,6 @@ use super::{
     image_names::ImageNames,
     listen::connect_in_process,
     merge::{LABEL_NODE_NAME, MergedRequest, set_entry, set_node_field},
-    networks::parse_success,
     node_client::{RESPONSE_BYTES_MAX, error_of},
     remote::CONCURRENT_NODES_MAX,
     reply::{self, Body},

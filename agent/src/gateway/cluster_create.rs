@@ -5,13 +5,13 @@
 //!
 //! Invariant: a container never gets an empty volume in place of one that a silent node may have.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Target, body,
     cluster::parameter,
     container_needs::{ContainerNeeds, HostObject, LABEL_RESERVATION},
     container_placement::PlacementInput,
     merge::set_entry,
-    networks::parse_success,
     node_client::error_of,
     reply::{Body, relay},
     status::ApiError,

@@ -1,10 +1,10 @@
 //! Creates and removes the volumes of the cluster socket.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Target, body,
     container_needs::HostObject,
     merge::set_entry,
-    networks::parse_success,
     node_client::error_of,
     reply::{self, Body, relay},
     status::ApiError,

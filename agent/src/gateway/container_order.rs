@@ -4,8 +4,7 @@
 
 use super::{
     Gateway,
-    networks::parse_success,
-    reply::{Body, relay},
+    reply::{Body, parse_success, relay},
 };
 use crate::backend::BufferedResponse;
 use futures_util::{StreamExt as _, stream};

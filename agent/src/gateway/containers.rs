@@ -4,12 +4,12 @@
 //! addresses and aliases into a driver option, which the engine keeps across container restarts. Requests without a cluster network pass
 //! through unchanged.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Target,
     backing::{BackingNetwork, cluster_name},
     body,
     container_networks::attach_request_of,
-    networks::parse_success,
     reply::{Body, relay},
     route,
     status::ApiError,

@@ -3,10 +3,10 @@
 //! Clients pin the image of a service with the digest from `/distribution`. If the registry fails, a manager responds with the digest of
 //! the image's config. The clients' rules for pinning, such as `--no-resolve-image`, therefore also hold without a registry.
 
+use super::reply::parse_success;
 use super::{
     Gateway, NEWEST, Target, body,
     cluster::read_json,
-    networks::parse_success,
     node_client::RESPONSE_BYTES_MAX,
     reply::{self, Body},
     status::ApiError,

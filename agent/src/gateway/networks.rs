@@ -3,6 +3,7 @@
 //! A manager responds from the cluster's state. A worker, or a manager without a leader, responds from its own tables. Like Docker's
 //! workers, it knows the ingress network and the networks of its tasks and running containers.
 
+use super::reply::parse_success;
 use super::{
     Gateway, NEWEST, Target,
     backing::{is_backing_network, read_list},
@@ -276,10 +277,6 @@ fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef
         () if cluster.name == input => NetworkOwner::Cluster,
         () => ambiguous("ID prefix"),
     }
-}
-
-pub(super) fn parse_success<T: serde::de::DeserializeOwned>(response: &BufferedResponse) -> Option<T> {
-    serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
 }
 
 fn not_for_services(name: &str) -> ApiError {

@@ -7,10 +7,10 @@
 //! - A name that cannot be resolved stays "not found", so that the tools of this host work during an outage of the cluster.
 //! - The manager records an operation before the node receives it.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Scope, Target, body,
     container_call::{ContainerCall, remote_exec_id, split_exec_path, split_remote_exec_id},
-    networks::parse_success,
     node_client::{RESPONSE_BYTES_MAX, error_of, node_failure},
     proxy,
     reply::{self, Body, relay},

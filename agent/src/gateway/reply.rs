@@ -45,3 +45,7 @@ pub(super) fn relay(response: BufferedResponse) -> Response<Body> {
     }
     relayed
 }
+
+pub(super) fn parse_success<T: serde::de::DeserializeOwned>(response: &BufferedResponse) -> Option<T> {
+    serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
+}

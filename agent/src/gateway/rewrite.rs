@@ -2,13 +2,13 @@
 //!
 //! This module parses and serializes. The edits are pure functions in other modules. Unchanged JSON passes byte for byte.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Target,
     backing::BackingNetworks,
     container_filter::ContainerFilter,
     container_networks::{network_of_event, show_cluster_event, show_cluster_networks},
     filters::Filters,
-    networks::parse_success,
     status::ApiError,
     task_containers,
 };

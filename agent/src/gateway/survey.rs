@@ -1,12 +1,12 @@
 //! Reports to the cluster socket what a node has that matters for a new container, and asks all nodes for that report.
 
+use super::reply::parse_success;
 use super::{
     Gateway, Target,
     backing::is_backing_network,
     body,
     cluster::NODE_TIMEOUT,
     container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
-    networks::parse_success,
     node_client::error_of,
     remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
     reply::{self, Body},

@@ -1,6 +1,7 @@
 //! Gives the container of a task its secrets and configs when a client starts or restarts it.
 
-use super::{Gateway, Target, networks::parse_success, reply::Body, route::started_container, status::ApiError};
+use super::reply::parse_success;
+use super::{Gateway, Target, reply::Body, route::started_container, status::ApiError};
 use crate::{chain, task_labels::LABEL_TASK_ID};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;

@@ -2,7 +2,8 @@
 //!
 //! The engine copies all mounts of the source. If the source has one of the agent, the gateway lists the others in the request instead.
 
-use super::{Gateway, networks::parse_success, status::ApiError, task_containers::edit_inspection};
+use super::reply::parse_success;
+use super::{Gateway, status::ApiError, task_containers::edit_inspection};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
