@@ -42,8 +42,8 @@ test-packages: packages ## Test the packages on Debian 11 to 13 under systemd, a
 	@sh scripts/systemd.sh && sh scripts/firewalls.sh
 
 .PHONY: reference
-reference: ## Write docs/reference.md from the flags
-	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference.md
+reference: ## Write docs/reference/commands.md from the flags
+	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference/commands.md
 
 check: ## Check format, lints, dependencies, import cycles and names; needs cargo-deny
 	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Tests the routing mesh beside a real firewalld and a real ufw, with the commands of docs/firewall.md. usage: firewalls.sh [DEBIAN_RELEASE]
+# Tests the routing mesh beside a real firewalld and a real ufw, with the commands of docs/guides/firewall.md. usage: firewalls.sh [DEBIAN_RELEASE]
 #
 # Needs root, debootstrap, systemd-container and the packages of `make packages`.
 set -eu

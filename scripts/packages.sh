@@ -37,7 +37,8 @@ install -D -t "$root/usr/bin" "$bin_dir/swarm" "$bin_dir/swarm-agent" "$bin_dir/
 install -D -t "$root/usr/lib/swarm" packaging/lifecycle.sh
 install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/swarm-*
 install -D -m 644 -t "$root/usr/lib/tmpfiles.d" packaging/systemd/swarm.conf
-install -D -m 644 -t "$root/usr/share/doc/swarm" README.md CHANGELOG.md LICENSE docs/*.md
+install -D -m 644 -t "$root/usr/share/doc/swarm" README.md CHANGELOG.md LICENSE
+find docs -type f | while read -r file; do install -D -m 644 "$file" "$root/usr/share/doc/swarm/$file"; done
 install -D -m 644 -t "$root/etc/swarm" packaging/agent.toml
 install -D -m 644 packaging/needrestart.conf "$root/etc/needrestart/conf.d/swarm.conf"
 "$bin_dir/swarm" man "$root/usr/share/man/man1"

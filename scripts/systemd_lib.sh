@@ -79,6 +79,6 @@ expect() {
 
 # usage: run_documented GUIDE START. Runs the commands of a guide that start with this text.
 run_documented() {
-	commands=$(grep "^$2" "docs/$1") || fail "docs/$1 has no command '$2'"
+	commands=$(grep "^$2" "docs/guides/$1") || fail "docs/guides/$1 has no command '$2'"
 	output=$(inside sh -ec "cd /root; $commands" 2>&1 </dev/null) || fail "$commands: $output"
 }

@@ -92,7 +92,7 @@ impl ManagerDir {
         let is_set_aside = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX);
         let describe = |entry: fs::DirEntry| {
             let message = format!("{} holds the state of a former manager, with writes that the swarm may lack", entry.path().display());
-            Finding::warning(CHECK, message, "Read it as docs/backup.md describes, or delete it, because it contains the secrets")
+            Finding::warning(CHECK, message, "Read it as docs/guides/backup.md describes, or delete it, because it contains the secrets")
         };
         entries.filter(is_set_aside).map(describe).collect()
     }

@@ -1,4 +1,4 @@
-# The application of docs/migrate.md. Docker Swarm and Swarm deploy this file unchanged.
+# The application of docs/guides/migrate.md. Docker Swarm and Swarm deploy this file unchanged.
 version: "3.8"
 
 services:

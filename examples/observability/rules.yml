@@ -14,7 +14,7 @@ groups:
         for: 5m
         annotations: {summary: "{{ $labels.instance }} has less than a tenth of its memory left"}
 
-  # docs/metrics.md describes the metrics.
+  # docs/reference/metrics.md describes the metrics.
   - name: swarm
     rules:
       - alert: NoLeader

@@ -1,4 +1,4 @@
-//! Builds the manager's metrics, which the agent relays to Prometheus. `docs/metrics.md` lists them.
+//! Builds the manager's metrics, which the agent relays to Prometheus. `docs/reference/metrics.md` lists them.
 //!
 //! Every manager reports its own Raft member and sessions. Only the leader reports the cluster, so that sums count nothing twice. A scrape
 //! reads the local state and needs no quorum.

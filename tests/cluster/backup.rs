@@ -1,4 +1,4 @@
-//! Backs up three managers under write load, and restores the backup on another host. Also runs the commands of `docs/backup.md`.
+//! Backs up three managers under write load, and restores the backup on another host. Also runs the commands of `docs/guides/backup.md`.
 
 use std::fs;
 
@@ -35,7 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             "backup guide",
             CheckOrder::Sequence,
             || Cluster::up(6)?.form(3, 2),
-            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "docs/backup.md"))],
+            &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "docs/guides/backup.md"))],
         ),
     ]
 }

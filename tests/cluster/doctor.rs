@@ -1,4 +1,4 @@
-//! Breaks hosts and paths, and tests what `swarm doctor`, `init`, `join` and `node ls` report. Also runs `docs/troubleshooting.md`.
+//! Breaks hosts and paths, and tests what `swarm doctor`, `init`, `join` and `node ls` report. Also runs `docs/guides/troubleshooting.md`.
 
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
@@ -13,7 +13,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("join reports a closed port and a low MTU", join_reports_its_paths),
     ("a healthy cluster passes", healthy_cluster_passes),
     ("ports that close later are reported, and a dead host is no failed path", closed_ports_are_reported),
-    ("the troubleshooting guide passes", |cluster| run_walkthrough(cluster, "docs/troubleshooting.md")),
+    ("the troubleshooting guide passes", |cluster| run_walkthrough(cluster, "docs/guides/troubleshooting.md")),
     ("the checks need neither an engine nor a leader", checks_run_without_engine_and_leader),
 ];
 

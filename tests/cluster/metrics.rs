@@ -1,4 +1,4 @@
-//! Tests that the metrics follow what happens in a cluster. Also runs `docs/metrics.md`.
+//! Tests that the metrics follow what happens in a cluster. Also runs `docs/reference/metrics.md`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ const AGENT: &str = "/metrics";
 const MANAGER: &str = "/metrics/manager";
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("the guide passes", |cluster| run_walkthrough(cluster, "docs/metrics.md")),
+    ("the guide passes", |cluster| run_walkthrough(cluster, "docs/reference/metrics.md")),
     ("the guide lists every metric, and the example uses no other", names_are_documented),
     ("usage, health and restarts follow a slot", metrics_follow_a_slot),
     ("connections and repairs are counted", connections_and_repairs_are_counted),
@@ -56,7 +56,7 @@ fn names_are_documented(cluster: &Cluster) -> Result<()> {
         let words = lines.flat_map(|line| line.split(|c: char| !c.is_ascii_lowercase() && c != '_'));
         Ok(words.filter(|word| word.starts_with("swarm_")).map(str::to_owned).collect())
     };
-    let documented = names_in("docs/metrics.md")?;
+    let documented = names_in("docs/reference/metrics.md")?;
     ensure!(documented == served, "served or documented, but not both: {:?}", Vec::from_iter(documented.symmetric_difference(&served)));
     for file in ["examples/observability/rules.yml", "examples/observability/swarm.html"] {
         let unknown = &names_in(file)? - &served;

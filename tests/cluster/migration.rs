@@ -1,4 +1,4 @@
-//! Runs `docs/migrate.md` on three hosts that start as a real Docker swarm.
+//! Runs `docs/guides/migrate.md` on three hosts that start as a real Docker swarm.
 
 use anyhow::{Result, ensure};
 use swarm_testkit::Cluster;
@@ -11,7 +11,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "migration guide",
         CheckOrder::Sequence,
         set_up,
-        &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "docs/migrate.md"))],
+        &[("the walkthrough passes", |cluster| run_walkthrough(cluster, "docs/guides/migrate.md"))],
     )]
 }
 

@@ -177,7 +177,7 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Follows `docs/backup.md` with the state that h2 had before the forced cluster.
+/// Follows `docs/guides/backup.md` with the state that h2 had before the forced cluster.
 fn set_aside_state_runs_again(cluster: &Cluster) -> Result<()> {
     cluster.host(2).disconnect()?;
     cluster.agent(2).stop()?;

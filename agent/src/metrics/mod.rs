@@ -1,4 +1,4 @@
-//! Serves the metrics of this host to Prometheus, and relays those of its manager. `docs/metrics.md` lists them.
+//! Serves the metrics of this host to Prometheus, and relays those of its manager. `docs/reference/metrics.md` lists them.
 //!
 //! Invariants:
 //! - A scrape never calls dockerd, so it is cheap and works while dockerd hangs.

@@ -1,4 +1,4 @@
-//! Generates `docs/reference.md` from the command tree.
+//! Generates `docs/reference/commands.md` from the command tree.
 
 use crate::command_line::render_help;
 use clap::Command;

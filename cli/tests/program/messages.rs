@@ -75,7 +75,7 @@ fn a_terminal_gets_colors_unless_they_are_disabled() {
 
 #[test]
 fn the_command_reference_is_current() {
-    let stored = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference.md")).expect("the file exists");
+    let stored = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md")).expect("the file exists");
     assert!(stored.contains("\n### swarm service create\n") && stored.contains("--replicas uint"));
-    assert!(daemon().run("reference") == CliOutput::ok(&stored), "docs/reference.md is outdated: run `make reference`");
+    assert!(daemon().run("reference") == CliOutput::ok(&stored), "docs/reference/commands.md is outdated: run `make reference`");
 }

@@ -23,7 +23,7 @@ pub struct Finding {
     pub node_id: Option<NodeId>,
     /// Empty for the whole cluster.
     pub hostname: String,
-    /// A stable name for scripts. `docs/troubleshooting.md` lists the names.
+    /// A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
     pub check: String,
     pub message: String,
     /// The action that the operator should take. Empty if the check passed.

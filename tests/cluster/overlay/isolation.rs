@@ -1,4 +1,4 @@
-//! Tests every cell of the isolation table in `docs/networking.md`. The expectations come from that file.
+//! Tests every cell of the isolation table in `docs/concepts/networking.md`. The expectations come from that file.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::task_endpoint
 
 use super::{PORT, PUBLISHED_PORT, spec};
 
-const GUIDE: &str = include_str!("../../../docs/networking.md");
+const GUIDE: &str = include_str!("../../../docs/concepts/networking.md");
 /// All senders run on this host. Most receivers also run on [`FAR`].
 const NEAR: u8 = 2;
 const FAR: u8 = 3;
