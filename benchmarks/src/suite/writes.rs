@@ -34,8 +34,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 fn target_ratios(clients: usize, is_through_agent: bool) -> (f64, f64) {
     match clients {
         1 => (1.0, 1.0),
+        32 if is_through_agent => (8.0, 1.0),
         32 => (8.0, 1.5),
-        _ if is_through_agent => (1.0, 1.5),
+        _ if is_through_agent => (1.0, 1.0),
         _ => (1.0, 2.0),
     }
 }
