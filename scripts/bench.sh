@@ -37,5 +37,7 @@ esac
 ulimit -n "$(ulimit -H -n)"
 # The path is absolute, because it is used inside the hosts.
 target=$(cd "${CARGO_TARGET_DIR:-target}/release" && pwd)
+results=${target%/*}/bench-results.md
+[ -e "$results" ] || echo '# Benchmark results' >"$results"
 # The timeout stops a hung run. All benchmarks together take less than half an hour.
-SWARM_BIN_DIR=$target exec timeout 1800 "$target/bench" --results benchmarks/RESULTS.md "$@"
+SWARM_BIN_DIR=$target exec timeout 1800 "$target/bench" --results "$results" "$@"

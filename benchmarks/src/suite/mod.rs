@@ -1,4 +1,4 @@
-//! Lists the benchmarks. Each one produces a section of `RESULTS.md`.
+//! Lists the benchmarks. Each one produces a table, and `RESULTS.md` summarizes the tables.
 
 mod backup;
 mod create;
