@@ -1,0 +1,326 @@
+openapi: 3.1.0
+info:
+  title: Swarm's additions to the Docker Engine API
+  version: 0.1.0
+  license:
+    name: Apache-2.0
+    identifier: Apache-2.0
+  description: |
+    The agent's socket serves the Docker Engine API. This file describes only the endpoints that Docker lacks.
+
+        curl --unix-socket /run/swarm/swarm.sock http://localhost/swarm/doctor
+
+    Access to the socket is the only authentication. A path may start with an API version, such as `/v1.44`. A version that the agent
+    does not support gives status 400.
+
+    `x-served-by` names the daemon that answers. The agent forwards an operation of the `manager` to the manager on its own host, so that
+    operation fails on a worker.
+servers:
+  - url: http://localhost
+    description: The Unix socket /run/swarm/swarm.sock. The host name is ignored.
+paths:
+  /swarm/doctor:
+    get:
+      operationId: doctor
+      x-served-by: agent
+      summary: Check the hosts, the cluster and the paths between nodes
+      description: |
+        Serves `swarm doctor`. The request needs neither dockerd nor a leader, and a failed check is a finding with status 200. On a
+        manager, the agent adds the findings that the leader collects from all nodes, and waits up to 25 s for them. On a worker, and
+        without a leader, the response covers only this host.
+      parameters:
+        - name: scope
+          in: query
+          description: |
+            `cluster` checks all nodes. `local` checks this host. `setup` returns only the problems of this host that matter after an
+            init or a join.
+          schema:
+            type: string
+            enum: [cluster, local, setup]
+            default: cluster
+      responses:
+        "200":
+          description: The findings. Except with `setup`, they include the checks that passed.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: "#/components/schemas/Finding"}
+        "400":
+          $ref: "#/components/responses/Error"
+          description: The scope is unknown.
+  /swarm/networks/diagnose:
+    get:
+      operationId: diagnoseNetworks
+      x-served-by: manager
+      summary: Compare the observed and the desired network state of each node
+      description: Serves `swarm network diagnose`. A node that does not respond within 14 s has an entry with an `Error`.
+      parameters:
+        - name: network
+          in: query
+          description: The name, the id or an id prefix of one network. The default is all networks.
+          schema: {type: string}
+      responses:
+        "200":
+          description: One entry for each node, sorted by host name.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: "#/components/schemas/NodeDiagnosis"}
+        "400":
+          $ref: "#/components/responses/Error"
+          description: Several networks match.
+        "404":
+          $ref: "#/components/responses/Error"
+          description: No network matches.
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/backup:
+    post:
+      operationId: backup
+      x-served-by: manager
+      summary: Stream a consistent copy of the cluster's state
+      description: |
+        The stream contains all secrets and the root key in clear text; `swarm backup` compresses and encrypts it. The request changes
+        nothing. Its method is `POST`, so that a proxy which allows only `GET` rejects it. The stream blocks no write, and slows to
+        16 MB/s while the cluster commits writes.
+      responses:
+        "200":
+          description: The backup. A stream without its last line is incomplete.
+          content:
+            application/octet-stream:
+              schema: {$ref: "#/components/schemas/BackupStream"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/backup/saved:
+    post:
+      operationId: recordBackup
+      x-served-by: manager
+      summary: Record the present time as the time of the last backup
+      description: A client calls it after it has stored a backup. The metrics show the time.
+      responses:
+        "200":
+          description: The time is stored. The body is empty.
+        "500":
+          $ref: "#/components/responses/Error"
+          description: The cluster has no leader, or the write failed. The message says if the write may still be stored.
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/restore:
+    post:
+      operationId: restore
+      x-served-by: agent
+      summary: Start the cluster of a backup, with this host as its only manager
+      description: |
+        The host must not be in a swarm. The agent reads the whole body first, so a broken upload changes nothing. The response comes
+        when the manager is ready. An empty parameter has its default.
+      parameters:
+        - name: ListenAddr
+          in: query
+          description: The address or interface to listen on, with an optional port.
+          schema: {type: string, default: "0.0.0.0:2377"}
+        - name: AdvertiseAddr
+          in: query
+          description: The address, interface or host name that other nodes connect to, with an optional port. The default is detected.
+          schema: {type: string}
+        - name: DataPathAddr
+          in: query
+          description: The address or interface for VXLAN. The default is the advertised address.
+          schema: {type: string}
+        - name: Availability
+          in: query
+          description: The availability of this node.
+          schema:
+            type: string
+            enum: [active, pause, drain]
+            default: active
+      requestBody:
+        required: true
+        description: The stream of `POST /swarm/backup`, not the encrypted file of `swarm backup`.
+        content:
+          application/octet-stream:
+            schema: {$ref: "#/components/schemas/BackupStream"}
+      responses:
+        "200":
+          description: The id of this node.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Id"}
+        "400":
+          $ref: "#/components/responses/Error"
+          description: The body is not a backup, a newer version wrote it, or a parameter is invalid.
+        "413":
+          $ref: "#/components/responses/Error"
+          description: The body is larger than 16 GiB.
+        "500":
+          $ref: "#/components/responses/Error"
+          description: The manager did not start with this backup, or the agent could not save its state.
+        "503":
+          $ref: "#/components/responses/Error"
+          description: This host or its dockerd is already in a swarm, or the operation was interrupted.
+  /swarm/reconnect:
+    post:
+      operationId: reconnect
+      x-served-by: agent
+      summary: Change the addresses of this node, or the manager that it contacts
+      description: Serves `swarm reconnect`. The node keeps its id and its tasks. An error changes nothing.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ReconnectRequest"}
+      responses:
+        "200":
+          description: The addresses are stored, and the node connects in the background. The body is empty.
+        "400":
+          $ref: "#/components/responses/Error"
+          description: The body or an address is invalid.
+        "413":
+          $ref: "#/components/responses/Error"
+          description: The body is larger than 4 MiB.
+        "500":
+          $ref: "#/components/responses/Error"
+          description: The agent could not save its state.
+        "503":
+          $ref: "#/components/responses/Error"
+          description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address.
+  /swarm/renew-expired:
+    post:
+      operationId: renewExpired
+      x-served-by: manager
+      summary: Let nodes renew their expired certificates through this manager for one hour
+      description: |
+        Serves `swarm ca --renew-expired`. The request needs no leader. A node gets a certificate only if the cluster still lists it with
+        the key of the expired one. A restart of the manager ends the hour.
+      responses:
+        "200":
+          description: The hour has begun. The body is empty.
+        "503": {$ref: "#/components/responses/NoManager"}
+components:
+  responses:
+    Error:
+      description: The request failed.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [message]
+            properties:
+              message: {type: string, description: The cause of the failure.}
+    NoLeader:
+      $ref: "#/components/responses/Error"
+      description: The cluster has no leader, or the manager did not complete the request.
+    NoManager:
+      $ref: "#/components/responses/Error"
+      description: This node is not a manager, or its manager is locked or not ready.
+  schemas:
+    Id:
+      type: string
+      pattern: "^[0-9a-z]{25}$"
+    Finding:
+      type: object
+      description: The result of one check.
+      required: [Severity, NodeID, Hostname, Check, Message, Advice]
+      properties:
+        Severity:
+          type: string
+          enum: [ok, warning, error]
+          description: With `warning` the cluster works, but a failure is near or a feature is unavailable.
+        NodeID:
+          description: Null for the whole cluster, and for a host outside a swarm.
+          oneOf:
+            - $ref: "#/components/schemas/Id"
+            - type: "null"
+        Hostname: {type: string, description: Empty for the whole cluster.}
+        Check: {type: string, description: A stable name for scripts. docs/guides/troubleshooting.md lists the names.}
+        Message: {type: string, description: What the check observed.}
+        Advice: {type: string, description: The action that the operator should take. Empty if the check passed.}
+      examples:
+        - Severity: ok
+          NodeID: null
+          Hostname: ""
+          Check: quorum
+          Message: 1 of 1 managers are reachable, and the quorum is 1
+          Advice: ""
+    NodeDiagnosis:
+      type: object
+      description: The kernel and DNS state of a node, as its agent observed it before any repair.
+      required: [NodeID, Hostname, Error, Problems, Repaired, Networks]
+      properties:
+        NodeID: {$ref: "#/components/schemas/Id"}
+        Hostname: {type: string}
+        Error: {type: string, description: The reason why the node gave no diagnosis. Empty if it responded.}
+        Problems:
+          type: array
+          description: Messages about features or resources that the node lacks.
+          items: {type: string}
+        Repaired:
+          type: integer
+          minimum: 0
+          description: The number of externally changed entries that the agent has repaired since it started.
+        Networks:
+          type: array
+          description: The networks that the node needs.
+          items: {$ref: "#/components/schemas/NetworkDiagnosis"}
+    NetworkDiagnosis:
+      type: object
+      description: One network on one node.
+      required: [ID, Name, Error, Entries]
+      properties:
+        ID: {$ref: "#/components/schemas/Id"}
+        Name: {type: string}
+        Error: {type: string, description: The reason why the kernel's entries could not be read. Empty on success.}
+        Entries:
+          type: object
+          description: The entries by kind, such as `routes`, `neighbours`, `forwarding` or `names`.
+          additionalProperties: {$ref: "#/components/schemas/DiagnosedEntries"}
+    DiagnosedEntries:
+      type: object
+      description: The entries of one kind. They are consistent if both lists are empty.
+      required: [Desired, Actual, Missing, Unexpected]
+      properties:
+        Desired: {type: integer, minimum: 0, description: The number of desired entries.}
+        Actual: {type: integer, minimum: 0, description: The number of observed entries.}
+        Missing:
+          type: array
+          description: The first desired entries that are absent or different.
+          maxItems: 20
+          items: {type: string}
+        Unexpected:
+          type: array
+          description: The first observed entries that are undesired or different.
+          maxItems: 20
+          items: {type: string}
+    ReconnectRequest:
+      type: object
+      description: An absent or empty field keeps its value.
+      properties:
+        ListenAddr: {type: string, description: "The address or interface to listen on, with an optional port."}
+        AdvertiseAddr: {type: string, description: "The address, interface or host name that other nodes connect to, with an optional port."}
+        DataPathAddr: {type: string, description: The address or interface for VXLAN.}
+        RemoteAddrs:
+          type: array
+          description: The address of a manager, with the default port 2377. Only the first item counts.
+          items: {type: string}
+    BackupStream:
+      type: string
+      contentMediaType: application/octet-stream
+      description: |
+        Three parts: a `BackupHeader` as one line of JSON, the state in an internal binary format, and the bytes
+        `\nend of swarm backup\n`.
+    BackupHeader:
+      type: object
+      description: The origin of a backup, and the number of its objects by kind.
+      required: [Format, Version, CreatedAt, ClusterID, Index, Nodes, Services, Tasks, Networks, Secrets, Configs]
+      properties:
+        Format: {type: integer, description: The layout of the stream. This release writes 1.}
+        Version: {type: string, description: The version of the manager that wrote the backup.}
+        CreatedAt: {type: string, format: date-time}
+        ClusterID: {$ref: "#/components/schemas/Id"}
+        Index: {type: integer, minimum: 0, description: The backup contains the Raft log up to this index.}
+        Nodes: {type: integer, minimum: 0}
+        Services: {type: integer, minimum: 0}
+        Tasks: {type: integer, minimum: 0}
+        Networks: {type: integer, minimum: 0}
+        Secrets: {type: integer, minimum: 0}
+        Configs: {type: integer, minimum: 0}
