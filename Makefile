@@ -34,19 +34,22 @@ demo-down: ## Remove everything that `make demo` started
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
 
-.PHONY: packages test-packages
+.PHONY: packages test-packages release
 packages: setup ## Write a .deb, an .rpm and a .tar.gz to target/packages
 	@sh scripts/packages.sh
 
 test-packages: packages ## Test the packages on Debian 11 to 13 under systemd, and beside firewalld and ufw; needs root, debootstrap and systemd-container
 	@sh scripts/systemd.sh && sh scripts/firewalls.sh
 
+release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums to target/releases, commit and tag
+	@sh scripts/release.sh "$(VERSION)"
+
 .PHONY: reference
 reference: ## Write docs/reference/commands.md from the flags
 	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference/commands.md
 
-check: ## Check format, lints, dependencies, import cycles and names; needs cargo-deny
-	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses
+check: ## Check format, lints, dependencies, import cycles, names and rustdoc; needs cargo-deny
+	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses && RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 
 fix: ## Format and apply clippy's fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

@@ -1,0 +1,57 @@
+#!/bin/sh
+# Sets the version, dates the changelog, builds the packages with their checksums, and commits and tags the result. It pushes nothing.
+# usage: release.sh VERSION
+#
+# The work happens in a temporary worktree, so a failure leaves no commit, no tag and no package.
+set -eu
+cd "$(dirname "$0")/.."
+version=${1:-}
+tag=v$version
+out=target/releases/$version
+
+fail() {
+	echo "release: $1" >&2
+	exit 1
+}
+
+printf '%s\n' "$version" | grep -Eqx '[0-9]+\.[0-9]+\.[0-9]+' || fail "name a version, as in: make release VERSION=1.2.3"
+changes=$(git status --porcelain)
+[ ! "$changes" ] || fail "the tree has uncommitted changes; commit or remove them"
+! git show-ref --quiet --verify "refs/tags/$tag" || fail "the tag $tag exists"
+[ ! -e "$out" ] || fail "$out exists; remove it"
+heading="## $version (unreleased)"
+[ "$(grep -m 1 '^## ' CHANGELOG.md)" = "$heading" ] || fail "the first section of CHANGELOG.md must be '$heading'"
+
+mkdir -p target/releases
+work=$(mktemp -d "$PWD/target/releases/work.XXXXXX")
+commit=
+clean_up() {
+	# The release is complete when the branch has its commit.
+	if [ "$(git rev-parse HEAD)" != "$commit" ]; then
+		git update-ref -d "refs/tags/$tag"
+		rm -rf "$out"
+	fi
+	rm -rf "$work"
+	git worktree prune
+}
+trap clean_up EXIT
+trap 'exit 130' HUP INT TERM
+
+git worktree add --quiet --detach "$work"
+(
+	cd "$work"
+	sed -i "s/^version = \".*\"/version = \"$version\"/" Cargo.toml
+	sed -i "s/^  version: .*/  version: $version/" docs/reference/openapi.yaml
+	sed -i "s/^$heading\$/## $version ($(date -u +%F))/" CHANGELOG.md
+	cargo update --quiet --workspace
+	git commit --quiet --all --message "release: set the version to $version"
+	# A release never packs binaries that were built elsewhere.
+	env -u SWARM_BIN_DIR make packages
+	cd target/packages
+	sha256sum -- *.deb *.rpm *.tar.gz >SHA256SUMS
+)
+commit=$(git -C "$work" rev-parse HEAD)
+mv "$work/target/packages" "$out"
+git tag --annotate --message "Swarm $version" "$tag" "$commit"
+git merge --quiet --ff-only "$commit"
+echo "release: $tag is tagged. Publish the files of $out, and run: git push --follow-tags"
