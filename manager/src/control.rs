@@ -3,10 +3,10 @@
 use crate::{
     api,
     ca::Authority,
+    call::CallError,
     dispatcher::Dispatcher,
     epochs,
     raft::{RaftNode, membership::MembershipError},
-    server::CallError,
     store::{Leadership, Store},
 };
 use axum::{Json, Router, body::Body, extract::State, routing::get, routing::post};

@@ -4,7 +4,7 @@
 //! still free for writes in flight, votes and sled's overhead. The reserve is 64 MiB, or an eighth of a small disk.
 //!
 //! The operator must be able to recover by removing objects. So additions are rejected first, while the next snapshot still fits, and
-//! removals last. A snapshot of the smaller state then frees the space (`raft/compaction.rs`).
+//! removals last. A snapshot of the smaller state then frees the space (`raft/snapshot/compaction.rs`).
 //!
 //! With a full disk, a follower accepts heartbeats but no entries, a leader transfers leadership, and a starting manager waits.
 

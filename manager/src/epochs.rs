@@ -9,9 +9,8 @@
 //! - A removed node supersedes nothing, because its old disk must not stop the cluster.
 
 use crate::{
-    dispatcher::Dispatcher,
+    call::{CallError, Msgpack, caller, node_of},
     peer::Peers,
-    server::{CallError, Msgpack, caller, node_of},
     store::{Leadership, Store},
 };
 use axum::{Extension, extract::State as AxumState};
@@ -58,16 +57,6 @@ pub(crate) fn describe(finding: &Finding) -> String {
 pub(crate) fn release_reason(state: &State) -> Option<String> {
     let successor = state.cluster()?.superseded_by.as_ref()?;
     state.node(successor.manager.node_id).map(|_| format!("the swarm continues at {}", successor.manager.addr))
-}
-
-/// Closes the sessions once the cluster releases its workers. Runs until the store stops.
-pub(crate) async fn release_workers(store: Store, dispatcher: Dispatcher) {
-    let mut cluster_rx = store.watch_cluster();
-    while cluster_rx.changed().await.is_ok() {
-        if let Some(reason) = release_reason(&store.state()) {
-            dispatcher.redirect_agents(&reason);
-        }
-    }
 }
 
 /// Records the caller as the successor if its certificate has a newer epoch. Returns whether it has.
@@ -173,7 +162,7 @@ impl EpochAnnouncer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ca::rotation::tests as fixtures, force_new::plan_new_cluster, store::testing::LocalLog};
+    use crate::{ca::rotation::tests as fixtures, recovery::force_new::plan_new_cluster, store::testing::LocalLog};
     use std::time::SystemTime;
     use swarm_pki::{NodeIdentity, StateIndex};
     use swarm_types::NodeId;

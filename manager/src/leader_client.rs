@@ -285,9 +285,9 @@ impl api::Forwarder for LeaderClient {
 mod tests {
     use super::*;
     use crate::{
+        call::Msgpack,
         peer::Transport,
         raft::{RaftNode, Tuning},
-        server::Msgpack,
         store::{Peer, testing::LocalLog},
     };
     use axum::response::IntoResponse;

@@ -4,10 +4,11 @@
 //! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the modules together.
 
 pub mod api;
-mod autolock;
+mod authorization;
 pub mod blocking;
 mod body_writer;
 pub mod ca;
+pub mod call;
 pub mod config;
 pub mod control;
 pub mod daemon;
@@ -15,22 +16,17 @@ pub mod disk_space;
 pub mod dispatcher;
 mod epochs;
 pub mod events;
-pub mod force_new;
 mod hints;
-pub mod known_managers;
 pub mod leader_client;
 pub mod logs;
 pub mod loops;
-pub mod member;
 mod metrics;
 pub mod node_streams;
 pub mod peer;
 pub mod planner_loop;
-pub mod process_lock;
 mod quota;
 pub mod raft;
-pub mod rebuild;
-mod restore;
+pub mod recovery;
 pub mod server;
 pub mod store;
 

@@ -1,8 +1,12 @@
 //! The interface to the replicated state for all modules of the manager: read the state, watch changes, propose batches.
 
+use crate::disk_space::WriteClass;
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, State};
-use swarm_types::{Actor, NodeId, RemoteManager, Version};
+use swarm_types::{
+    Actor, NodeId, RemoteManager, Version,
+    limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
+};
 use tokio::sync::{broadcast, watch};
 
 /// A read fails if this manager does not apply the read index within this time, for example because it is partitioned.
@@ -10,6 +14,8 @@ pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How often the dispatcher attempts a write that conflicts with other writes.
 pub(crate) const CONFLICT_RETRIES_MAX: usize = 20;
+/// Holds one small object without growing.
+const SMALL_BATCH_BYTES: usize = 1 << 10;
 /// A subscriber that lags by more entries must read the state again.
 const EVENTS_QUEUED_MAX: usize = 1024;
 
@@ -101,6 +107,45 @@ pub struct BatchTooLarge {
 impl std::fmt::Debug for BatchTooLarge {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BatchTooLarge").field("bytes", &self.bytes).field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+    }
+}
+
+/// A batch with its encoding, which is within the size limit.
+pub(crate) struct EncodedBatch {
+    pub(crate) batch: Batch,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl EncodedBatch {
+    /// Rejects an oversized batch, because a log entry that cannot be stored would stop Raft.
+    pub(crate) fn new(batch: Batch) -> Result<Self, ProposeError> {
+        let mut bytes = Vec::with_capacity(SMALL_BATCH_BYTES);
+        let written = rmp_serde::encode::write_named(&mut bytes, &batch);
+        written.map_err(|error| ProposeError::Closed(format!("the batch cannot be written: {error}")))?;
+        let bytes_max = match batch.by {
+            Actor::Operator => OPERATOR_BATCH_BYTES_MAX,
+            Actor::Planner | Actor::Agent => BATCH_BYTES_MAX,
+        };
+        if bytes.len() > bytes_max {
+            return Err(Box::new(BatchTooLarge { bytes: bytes.len(), bytes_max, batch }).into());
+        }
+        Ok(Self { batch, bytes })
+    }
+
+    pub(crate) fn into_batch(self) -> Batch {
+        self.batch
+    }
+
+    pub(crate) fn change_count(&self) -> usize {
+        self.batch.changes.len()
+    }
+
+    pub(crate) fn write_class(&self) -> WriteClass {
+        WriteClass::of(&self.batch)
+    }
+
+    pub(crate) fn byte_count(&self) -> usize {
+        self.bytes.len()
     }
 }
 
@@ -293,8 +338,7 @@ impl Store {
 
 /// A log without Raft, for tests of the other modules.
 pub mod testing {
-    use super::{Batch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version};
-    use crate::raft::proposal::EncodedBatch;
+    use super::{Batch, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version};
     use std::sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},

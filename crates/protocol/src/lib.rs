@@ -5,7 +5,7 @@
 //! Invariant: every assignment and node configuration carries a [`Generation`], which is comparable across managers. An agent rejects an
 //! older generation than it has. A manager whose state is older than the agent's generation waits before it sends.
 //!
-//! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server.rs` is the server.
+//! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs` is the server.
 
 pub mod api_batch;
 pub mod assignment;

@@ -1,6 +1,6 @@
 //! Every path of port 2377 and of the manager's private socket, with its request and response. The method is `POST` unless noted.
 //!
-//! The route table in `manager/src/server.rs` holds the permissions.
+//! The route table in `manager/src/server/mod.rs` holds the permissions.
 
 // Certificate authority. Bodies are JSON.
 

@@ -16,13 +16,14 @@ use std::{
 };
 use swarm_manager::{
     api, ca,
+    call::PeerAddr,
     dispatcher::{Dispatcher, Timing},
     leader_client::LeaderClient,
     logs::Logs,
     peer::Peers,
     planner_loop,
     raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
-    server::{self, Handlers, PeerAddr},
+    server::{self, Handlers},
     store::{Leadership, Store},
 };
 use swarm_pki::{Peer, StateIndex};

@@ -1,7 +1,7 @@
 //! Serves the concurrent writes that the agent passes on in one request.
 
 use super::{ApiError, Context, serve::respond};
-use crate::server::Msgpack;
+use crate::call::Msgpack;
 use axum::{Router, body::Body, extract::State, response::IntoResponse, routing::post};
 use futures_util::future::join_all;
 use http::{HeaderName, Request, header};

@@ -1,8 +1,11 @@
 //! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`].
 
 use super::{
-    ApiError::PageNotFound, Context, backup, diagnose, doctor, events, logs, networks, nodes, payloads, request::ApiRequest, services,
-    status::ApiResult, swarm, tasks,
+    ApiError::PageNotFound,
+    Context,
+    handlers::{backup, diagnose, doctor, events, logs, networks, nodes, payloads, services, swarm, tasks},
+    request::ApiRequest,
+    status::ApiResult,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Permission::{LocalSocket, Managers};

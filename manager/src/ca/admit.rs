@@ -4,7 +4,7 @@ use super::{
     Authority, issue_certificate,
     signing::{no_cluster, requested_key},
 };
-use crate::{epochs, server::CallError, store::ProposeError};
+use crate::{call::CallError, epochs, store::ProposeError};
 use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::SystemTime};
 use swarm_pki::JoinToken;

@@ -8,7 +8,7 @@ use super::{
     signing::{no_cluster, require_node},
 };
 use crate::{
-    server::{CallError, Msgpack},
+    call::{CallError, Msgpack},
     store::{Leadership, ProposeError, Store},
 };
 use axum::extract::State as AxumState;

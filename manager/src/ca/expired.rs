@@ -13,7 +13,7 @@ use super::{
     routes::renew_response,
     signing::{requested_key, require_node},
 };
-use crate::{server::CallError, store::Leadership};
+use crate::{call::CallError, store::Leadership};
 use axum::{Json, extract::State as AxumState};
 use http::StatusCode;
 use std::time::SystemTime;

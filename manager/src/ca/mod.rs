@@ -2,10 +2,9 @@
 //!
 //! The root key is part of the replicated state, so any manager can sign (`signing.rs`). Only the leader admits a node, because that stores
 //! a node object (`admit.rs`). The state records the key of each renewal (`certificate_records.rs`), which alone can renew an expired
-//! certificate (`expired.rs`). The state also decides what a certificate permits (`authorization.rs`).
+//! certificate (`expired.rs`).
 
 mod admit;
-mod authorization;
 mod certificate_records;
 mod expired;
 pub mod external;
@@ -15,7 +14,6 @@ mod routes;
 mod signing;
 
 pub use admit::{AdmitError, admit, first_node};
-pub(crate) use authorization::{is_recorded_manager, role_in_state};
 pub use certificate_records::record;
 pub use expired::renew_expired;
 pub use external::ExternalCaClient;

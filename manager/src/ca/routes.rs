@@ -6,7 +6,7 @@ use super::{
     signing::{Authority, issue_certificate, no_cluster, requested_key, require_node},
 };
 use crate::{
-    server::{CallError, PeerAddr},
+    call::{CallError, PeerAddr},
     store::Leadership,
 };
 use axum::{Extension, Json, body::Body, extract::State as AxumState, response::IntoResponse, response::Response};

@@ -1,11 +1,10 @@
 //! Signs node certificates, with the root key in the state or through an external CA.
 
 use super::{
-    authorization::state_index,
     external::{self, ExternalCaClient},
     renewal_window::RenewalWindow,
 };
-use crate::{peer::Peers, raft::check_clock_for_signing, server::CallError, store::Store};
+use crate::{authorization::state_index, call::CallError, peer::Peers, raft::check_clock_for_signing, store::Store};
 use http::StatusCode;
 use std::{
     sync::Arc,

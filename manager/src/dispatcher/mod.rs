@@ -9,28 +9,15 @@
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
 //! - A new leader gives every node time to reconnect before it marks the node as down.
 
-mod assignments;
-mod attachments;
 mod diagnostics;
-mod digests;
-mod draining;
-mod host_probe;
 mod image_search;
-mod journal;
 mod leader;
 mod leader_link;
 mod leader_probe;
-mod liveness;
 mod networks;
-mod node_claims;
-mod node_writes;
-mod outbox;
 mod responses;
 mod session;
 mod shared;
-mod statuses;
-mod task_aliases;
-mod wake_ups;
 
 pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
@@ -42,7 +29,9 @@ use crate::{
     store::{Leadership, Store},
 };
 use axum::{body::Body, response::Response};
-use digests::send_digests;
+use networks::{draining, journal};
+use session::digests::send_digests;
+use session::{outbox, wake_ups};
 use shared::{DispatcherState, LeaderStatus};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -140,7 +129,7 @@ impl Dispatcher {
 
     /// Resolves the name or id of an attachable network.
     pub async fn find_network(&self, request: &FindNetworkRequest) -> FindNetworkResponse {
-        attachments::find(&self.shared.store, request).await
+        leader::attachments::find(&self.shared.store, request).await
     }
 
     /// Collects network diagnoses from the nodes with sessions on this manager. Omits nodes that do not respond in time.

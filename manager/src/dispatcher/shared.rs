@@ -1,6 +1,10 @@
 //! Holds the state that the dispatcher's loops and sessions share, including the table of sessions.
 
-use super::{LeaderLink, Timing, draining, journal, leader, responses::PendingRequests};
+use super::{
+    LeaderLink, Timing, leader,
+    networks::{draining, journal},
+    responses::PendingRequests,
+};
 use crate::{loops::Loops, quota::Quota, store::Store};
 use std::{
     collections::{BTreeSet, HashMap},

@@ -1,6 +1,6 @@
 //! Connects the local agent with the agent of any node, for remote access to containers ([`swarm_protocol::node_stream`]).
 //!
-//! The same calls carry the parts of images from node to node (`images.rs`), within the rules of `image_rules.rs`.
+//! The same calls carry the parts of images from node to node (`images/`).
 //!
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
@@ -9,7 +9,6 @@
 //! - A stream ends when the cluster forbids remote access or removes the node.
 //! - The manager neither parses nor queues the bytes of a stream.
 
-mod image_rules;
 mod images;
 mod locate;
 pub(crate) mod routes;

@@ -1,7 +1,11 @@
 //! The handlers of node streams, on the private socket and on port 2377. [`swarm_protocol::paths`] describes the requests.
 
-use super::{NodeStreams, OpenError, image_rules::grant_image, images::retain_needed, locate::find_task_container};
-use crate::server::{CallError, Msgpack, caller, node_of};
+use super::{
+    NodeStreams, OpenError,
+    images::{retain_needed, rules::grant_image},
+    locate::find_task_container,
+};
+use crate::call::{CallError, Msgpack, caller, node_of};
 use axum::{
     Extension, Json, Router,
     body::Body,

@@ -1,42 +1,29 @@
 //! Replicates the cluster state with openraft, over the encrypted log and HTTP/2 between managers.
 //!
 //! Invariants:
-//! - All proposals go through one [`proposer`], which packs queued batches into one log entry. openraft 0.9 syncs once per entry.
+//! - All proposals go through one [`replication::proposer`], which packs queued batches into one log entry. openraft 0.9 syncs once per entry.
 //! - The state lives in memory. A restart restores it from the newest snapshot and the log.
 //! - A snapshot is sent as a stream of objects, so neither side holds it twice. openraft's chunked transport is not used.
-//! - The leader sends entries while its own disk writes them ([`pipeline`]), so a restarted leader never continues its term.
+//! - The leader sends entries while its own disk writes them ([`replication::pipeline`]), so a restarted leader never continues its term.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
 
-pub(crate) mod announce;
-mod clock_check;
-mod compaction;
-mod elections;
-mod leadership;
-mod leadership_transfer;
-mod leaving_voter;
+mod election;
 pub mod membership;
 mod message_check;
-pub mod network;
 pub mod node;
-pub mod pipeline;
-mod planned_restart;
-pub mod proposal;
-pub mod proposer;
-mod removed_member;
-mod roles;
+pub mod replication;
 pub mod routes;
 mod runtime;
-mod single_flight;
-mod snapshot_stream;
+mod snapshot;
 mod startup;
 pub mod state_machine;
 mod store_backend;
 mod tuning;
 
-pub(crate) use clock_check::check_clock_for_signing;
+pub(crate) use election::clock_check::check_clock_for_signing;
 pub use membership::MembershipError;
 pub use node::{OpenError, RaftNode};
-pub use proposal::Proposal;
+pub use replication::proposal::Proposal;
 pub use tuning::{QUORUM_TIMEOUT, Tuning};
 
 pub use swarm_protocol::raft::Member;

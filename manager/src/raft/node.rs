@@ -2,7 +2,7 @@
 
 use super::{
     Member, Raft, TypeConfig,
-    single_flight::ReadIndexQuery,
+    replication::single_flight::ReadIndexQuery,
     state_machine::{LoadError, save},
 };
 use crate::{

@@ -3,16 +3,16 @@
 
 use super::{
     MembershipError, RaftNode, TypeConfig,
-    membership::Membership,
+    membership::{Membership, leaving_voter},
     message_check::{ImpossibleMessage, LogPosition},
     node::is_membership_committed,
-    proposal::Proposal,
-    snapshot_stream::receive_snapshot,
+    replication::proposal::Proposal,
+    snapshot::stream::receive_snapshot,
 };
 use crate::{
-    blocking, ca,
+    authorization, blocking,
+    call::{CallError, INLINE_DECODE_BYTES_MAX, Msgpack, PeerAddr, caller, node_of},
     disk_space::{DiskFull, WriteClass},
-    server::{CallError, INLINE_DECODE_BYTES_MAX, Msgpack, PeerAddr, caller, node_of},
     store::Leadership,
 };
 use axum::{
@@ -73,7 +73,7 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<
     }
     let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
     let (identity, store) = (caller(peer)?, routes.node.store());
-    if ca::role_in_state(&store, identity) != RoleInState::Manager {
+    if authorization::role_in_state(&store, identity) != RoleInState::Manager {
         return forbidden(PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string());
     }
     let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
@@ -148,7 +148,7 @@ pub async fn vote(
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
     log_position(&routes).check_vote_request(&rpc)?;
-    Ok(Msgpack(routes.node.vote(rpc).await))
+    Ok(Msgpack(leaving_voter::vote(&routes.node, rpc).await))
 }
 
 /// Receives and installs a snapshot stream. Fails like [`append`], and with 400 for a broken stream.

@@ -1,4 +1,4 @@
-//! Runs openraft on tokio, and leaves the timeouts of Raft messages to [`super::network`].
+//! Runs openraft on tokio, and leaves the timeouts of Raft messages to [`super::replication::network`].
 //!
 //! openraft 0.9 waits one election timeout for a vote, and one heartbeat for the confirmation of a read. It drops later responses.
 //! A manager responds only after its disk has synced, so slow disks would prevent every election. Longer times in openraft's

@@ -1,12 +1,14 @@
 //! Starts a Raft member: loads its state from disk, starts openraft, and spawns the supporting loops.
 
 use super::{
-    OpenError, Raft, RaftNode, Tuning, TypeConfig, clock_check, compaction, elections,
-    leadership::watch_leadership,
-    leadership_transfer,
-    network::Network,
-    pipeline::{Pipeline, PipelinedLog},
-    proposer::Proposer,
+    OpenError, Raft, RaftNode, Tuning, TypeConfig,
+    election::{self, clock_check, leadership::watch_leadership, leadership_transfer},
+    replication::{
+        network::Network,
+        pipeline::{Pipeline, PipelinedLog},
+        proposer::Proposer,
+    },
+    snapshot::compaction,
     state_machine::StateMachine,
     store_backend::create_store,
     tuning::CATCH_UP_LAG_MAX,
@@ -104,7 +106,7 @@ impl RaftNode {
         };
         let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
         let pipeline = Pipeline::new(Duration::from_millis(tuning.heartbeat_ms));
-        let vote_requests = elections::VoteRequests::default();
+        let vote_requests = election::VoteRequests::default();
         let network = Network { raft_id, peers: Arc::clone(&peers), pipeline: Arc::clone(&pipeline), vote_requests: vote_requests.clone() };
         let log = PipelinedLog::new(log, Arc::clone(&snapshots), Arc::clone(&pipeline), raft_id);
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
@@ -139,7 +141,7 @@ impl RaftNode {
             rejected_snapshot_bytes,
         };
         node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
-        node.loops.spawn("elections", elections::run(node.clone(), tuning.election_ms, vote_requests));
+        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms, vote_requests));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)

@@ -2,9 +2,11 @@
 
 use super::{
     Member, QUORUM_TIMEOUT, Raft,
-    leadership::leadership_of,
-    proposer::Proposer,
-    single_flight::{ReadIndexQuery, SingleFlight},
+    election::leadership::leadership_of,
+    replication::{
+        proposer::Proposer,
+        single_flight::{ReadIndexQuery, SingleFlight},
+    },
 };
 use crate::{
     peer::Peers,

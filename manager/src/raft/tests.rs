@@ -3,8 +3,8 @@
 use super::{Member, RaftNode, Tuning, TypeConfig, membership::Membership};
 use crate::{
     ca,
+    call::Msgpack,
     peer::{Peers, Transport},
-    server::Msgpack,
     store::{Leadership, ProposeError},
 };
 use axum::{body::Body, response::IntoResponse};

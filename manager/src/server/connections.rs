@@ -6,11 +6,8 @@
 //! - Each stage before the authentication has its own pool, so a connection that stays silent or anonymous never evicts a handshake.
 //! - One node has at most a quarter of all connections.
 
-use super::{
-    PeerAddr,
-    host_pool::{HostPool, Lease},
-};
-use crate::quota::Quota;
+use super::host_pool::{HostPool, Lease};
+use crate::{call::PeerAddr, quota::Quota};
 use axum::{Router, body::Body};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},

@@ -1,8 +1,8 @@
 //! The dispatcher's handlers on port 2377. [`swarm_protocol::paths`] describes the requests, and [`crate::server`] authorizes them.
 
 use crate::{
+    call::{CallError, Msgpack, PeerAddr, caller, node_of},
     dispatcher::Dispatcher,
-    server::{CallError, Msgpack, PeerAddr, caller, node_of},
 };
 use axum::{Extension, body::Body, extract::State, response::Response};
 use http::StatusCode;

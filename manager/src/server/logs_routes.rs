@@ -1,8 +1,8 @@
 //! The handler on port 2377 to which nodes stream their logs.
 
 use crate::{
+    call::{CallError, caller, node_of},
     logs::Logs,
-    server::{CallError, caller, node_of},
 };
 use axum::{
     Extension,

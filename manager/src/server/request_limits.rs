@@ -1,7 +1,9 @@
 //! Limits the memory and the time that requests take until their responses are read. Managers are trusted with more.
 
-use super::CallError;
-use crate::quota::{Quota, Reservation, guard_bytes};
+use crate::{
+    call::CallError,
+    quota::{Quota, Reservation, guard_bytes},
+};
 use axum::body::Body;
 use futures_util::StreamExt;
 use http::StatusCode;

@@ -3,9 +3,8 @@
 use super::{NoOtherManager, World, filter};
 use crate::{
     disk_space::DiskSpace,
-    known_managers::KnownManagers,
-    member::MemberFile,
     raft::{TypeConfig, state_machine::StateMachine},
+    recovery::{known_managers::KnownManagers, member::MemberFile},
 };
 use anyhow::Result;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};

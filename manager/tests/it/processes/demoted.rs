@@ -6,7 +6,7 @@ use http::{Request, StatusCode};
 use openraft::{CommittedLeaderId, LogId, Vote, raft::VoteRequest};
 use serde_json::json;
 use std::sync::Arc;
-use swarm_manager::{member::MemberFile, peer::Peers};
+use swarm_manager::{peer::Peers, recovery::member::MemberFile};
 use swarm_pki::{CertStore, LiveIdentity};
 use swarm_protocol::paths;
 

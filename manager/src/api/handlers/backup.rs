@@ -1,0 +1,96 @@
+//! Streams a backup of the whole state. [`swarm_types::backup`] describes the stream.
+//!
+//! A `State` is immutable, so the backup is consistent and blocks no write. The method is `POST`, because proxies that give tools read-only
+//! access to the socket allow `GET`, and a backup contains all secrets.
+
+use crate::{
+    api::{
+        Context,
+        commit::{WritePlan, commit, require_cluster},
+        request::ApiRequest,
+        status::{ApiResult, empty},
+    },
+    body_writer::write_body,
+};
+use axum::{body::Body, response::IntoResponse as _};
+use futures_util::StreamExt as _;
+use http::{StatusCode, header::CONTENT_TYPE};
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+use swarm_state::{Change, Cluster, Object, State};
+use swarm_types::backup::{BackupHeader, FORMAT, TRAILER, VERSION};
+use tokio::sync::watch;
+
+/// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
+const BUSY_BYTES_PER_SECOND: f64 = 16e6;
+
+pub(crate) fn stream(context: &Context, _: &ApiRequest, state: &State) -> ApiResult {
+    let header = BackupHeader {
+        format: FORMAT,
+        version: VERSION.to_owned(),
+        created_at: Context::now(),
+        cluster_id: require_cluster(state)?.id(),
+        index: state.applied(),
+        nodes: state.node_count(),
+        services: state.services().count(),
+        tasks: state.task_count(),
+        networks: state.live_networks().count(),
+        secrets: state.secrets().count(),
+        configs: state.configs().count(),
+    };
+    tracing::info!(index = header.index, "a client reads a backup");
+    let state = state.clone();
+    let body = write_body(move |out| {
+        writeln!(out, "{}", serde_json::to_string(&header)?)?;
+        state.write_to(out).map_err(io::Error::other)?;
+        out.write_all(TRAILER)
+    });
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], yield_to_writes(body, context.store.watch_state())).into_response())
+}
+
+/// Records the time of a backup for the metrics. The end of the stream proves nothing, because the client may fail to write its file.
+pub(crate) async fn record_saved(context: &Context) -> ApiResult {
+    let plan = |state: &State| {
+        let cluster = Cluster { backed_up_at: Some(Context::now()), ..(**require_cluster(state)?).clone() };
+        Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], empty(StatusCode::OK)))
+    };
+    commit(&context.store, plan).await
+}
+
+/// Delays each chunk that follows a commit. The backup of an idle cluster runs at full speed.
+///
+/// A process priority cannot do this, because it has no effect between cgroups.
+fn yield_to_writes(body: Body, state_rx: watch::Receiver<State>) -> Body {
+    let mut last_index = state_rx.borrow().applied();
+    Body::from_stream(body.into_data_stream().then(move |chunk| {
+        let index = state_rx.borrow().applied();
+        let is_busy = std::mem::replace(&mut last_index, index) != index;
+        async move {
+            if is_busy && let Ok(bytes) = &chunk {
+                tokio::time::sleep(Duration::from_secs_f64(bytes.len() as f64 / BUSY_BYTES_PER_SECOND)).await;
+            }
+            chunk
+        }
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_chunk_after_a_commit_is_delayed() {
+        let (state_tx, state_rx) = watch::channel(State::default());
+        let chunks = futures_util::stream::repeat_with(|| io::Result::Ok(vec![0; 160_000]));
+        let mut chunks = yield_to_writes(Body::from_stream(chunks), state_rx).into_data_stream();
+        for commits in [false, true, false] {
+            if commits {
+                state_tx.send_modify(|state| drop(state.apply(1, vec![])));
+            }
+            let started = tokio::time::Instant::now();
+            chunks.next().await.unwrap().unwrap();
+            assert_eq!(started.elapsed() >= Duration::from_millis(10), commits);
+        }
+    }
+}

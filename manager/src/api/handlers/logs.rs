@@ -1,0 +1,115 @@
+//! Parses requests for service logs and task logs.
+
+use crate::{
+    api::{
+        Context,
+        commit::require_cluster,
+        request::ApiRequest,
+        resolve,
+        status::{ApiResult, LogsError},
+    },
+    logs::{LogQuery, LogSource},
+};
+use axum::body::Body;
+use futures_util::StreamExt as _;
+use http::{HeaderValue, Response, header};
+use std::{convert::Infallible, time::Duration};
+use swarm_state::State;
+use swarm_types::{ContainerSpec, TaskSpec, Timestamp};
+
+/// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
+const RAW: &str = "application/vnd.docker.raw-stream";
+const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
+/// The minor API version that introduced [`FRAMED`].
+const FRAMED_SINCE: u16 = 42;
+
+pub(crate) fn service_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    check_outputs(request)?;
+    require_cluster(state)?;
+    let service = resolve::service(state, &request.target)?;
+    stream(context, request, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
+}
+
+pub(crate) fn task_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    check_outputs(request)?;
+    require_cluster(state)?;
+    let task = resolve::task(state, &request.target)?;
+    let spec = state.spec(task.spec).ok_or(LogsError::NoContainer)?;
+    stream(context, request, LogSource::Task(task.id), container(&spec.template)?)
+}
+
+fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
+    template.container_spec.as_ref().ok_or(LogsError::NoContainer)
+}
+
+/// As in Docker, this check comes before the object is looked up.
+fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
+    let any = ["stdout", "stderr"].into_iter().any(|output| request.query.lenient_flag(output));
+    any.then_some(()).ok_or(LogsError::NoOutput)
+}
+
+fn stream(context: &Context, request: &ApiRequest, source: LogSource, container: &ContainerSpec) -> ApiResult {
+    let query = LogQuery {
+        source,
+        follow: request.query.lenient_flag("follow"),
+        stdout: request.query.lenient_flag("stdout"),
+        stderr: request.query.lenient_flag("stderr"),
+        timestamps: request.query.lenient_flag("timestamps"),
+        details: request.query.lenient_flag("details"),
+        framed: !container.tty,
+        tail: parse_tail(request.query.get("tail"))?,
+        since: parse_since(request.query.get("since"))?,
+    };
+    let content = if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
+    let mut response = Response::new(Body::from_stream(context.logs.read(query).map(Ok::<_, Infallible>)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content));
+    Ok(response)
+}
+
+/// Returns `None` for all lines.
+fn parse_tail(text: &str) -> Result<Option<u64>, LogsError> {
+    if matches!(text, "" | "all") {
+        return Ok(None);
+    }
+    let lines: i64 = text.parse().map_err(|_| LogsError::Tail)?;
+    u64::try_from(lines).map(Some).map_err(|_| LogsError::NegativeTail)
+}
+
+/// Parses Unix seconds with an optional fraction. An absent or negative value gives the zero timestamp.
+fn parse_since(text: &str) -> Result<Timestamp, LogsError> {
+    if text.is_empty() {
+        return Ok(Timestamp::default());
+    }
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let bad = |part: &str| LogsError::Since(part.to_owned());
+    let seconds: i64 = whole.parse().map_err(|_| bad(whole))?;
+    if fraction.is_empty() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(bad(fraction));
+    }
+    let nanos = format!("{fraction:0<9}")[..9].parse().map_err(|_| bad(fraction))?;
+    Ok(u64::try_from(seconds).map_or(Timestamp::default(), |seconds| Timestamp::default().after(Duration::new(seconds, nanos))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_is_a_number_or_all() {
+        assert_eq!((parse_tail(""), parse_tail("all"), parse_tail("0"), parse_tail("7")), (Ok(None), Ok(None), Ok(Some(0)), Ok(Some(7))));
+        assert_eq!(
+            (parse_tail("x"), parse_tail("1.5"), parse_tail("-1")),
+            (Err(LogsError::Tail), Err(LogsError::Tail), Err(LogsError::NegativeTail))
+        );
+    }
+
+    #[test]
+    fn since_is_seconds_with_a_fraction() {
+        let read = |text| parse_since(text).map(Timestamp::as_nanos);
+        assert_eq!((read(""), read("0"), read("-5"), read("12")), (Ok(0), Ok(0), Ok(0), Ok(12_000_000_000)));
+        assert_eq!(read("12.0000000019"), Ok(12_000_000_001));
+        for bad in ["x", "1.", "1.x", "1.-1", "99999999999999999999"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Handles the node endpoints. They run on the leader, because only the leader knows which managers are reachable.
+
+use crate::{
+    api::{
+        ApiError, Context,
+        admission::{admit, node::UpdateNode},
+        commit::{WritePlan, commit, require_cluster},
+        filters::{FilterError, Filters},
+        request::ApiRequest,
+        resolve,
+        status::{ApiResult, empty, json},
+    },
+    store::Peer,
+};
+use http::StatusCode;
+use std::str::FromStr;
+use swarm_planner::remove_node;
+use swarm_state::{Node, State};
+use swarm_types::{Actor, ManagerStatus, NodeState, Reachability, Role};
+
+const FILTERS: &[&str] = &["id", "label", "membership", "name", "node.label", "role"];
+
+pub(crate) fn list(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
+    let roles: Vec<Role> = filters.parse_values("role")?;
+    let memberships: Vec<Membership> = filters.parse_values("membership")?;
+    let is_match = |node: &Node| {
+        let host = &node.api.description;
+        filters.matches_prefix("id", node.id().as_str())
+            && filters.matches_prefix("name", &host.hostname)
+            && filters.matches_labels("label", &host.engine.labels)
+            && filters.matches_labels("node.label", &node.api.spec.labels)
+            && (roles.is_empty() || roles.contains(&node.role))
+            && (memberships.is_empty() || memberships.contains(&Membership::Accepted))
+    };
+    let peers = context.store.peers();
+    let nodes: Vec<swarm_types::Node> = state.nodes().filter(|n| is_match(n)).map(|n| to_api(n, &peers)).collect();
+    json(StatusCode::OK, &nodes)
+}
+
+pub(crate) fn inspect(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    json(StatusCode::OK, &to_api(resolve::node(state, &request.target)?, &context.store.peers()))
+}
+
+/// Every node is `Accepted`, because a valid join token admits it immediately.
+#[derive(PartialEq, Eq)]
+enum Membership {
+    Pending,
+    Accepted,
+}
+
+impl FromStr for Membership {
+    type Err = FilterError;
+
+    fn from_str(value: &str) -> Result<Self, FilterError> {
+        match value.to_lowercase().as_str() {
+            "pending" => Ok(Self::Pending),
+            "accepted" => Ok(Self::Accepted),
+            _ => Err(FilterError::Value { key: "membership", value: value.to_owned() }),
+        }
+    }
+}
+
+/// Adds the node's Raft status.
+fn to_api(node: &Node, peers: &[Peer]) -> swarm_types::Node {
+    let member = peers.iter().find(|peer| peer.node_id == node.id());
+    let manager_status = member.map(|peer| ManagerStatus {
+        leader: peer.leader,
+        reachability: match peer.reachable {
+            Some(true) => Reachability::Reachable,
+            Some(false) => Reachability::Unreachable,
+            None => Reachability::Unknown,
+        },
+        addr: peer.addr.clone(),
+    });
+    swarm_types::Node { manager_status, ..node.api.clone() }
+}
+
+pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    admit::<UpdateNode>(context, request).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    let force = request.query.lenient_flag("force");
+    let plan_write = |state: &State| {
+        let node = resolve::node(state, &request.target)?;
+        // A learner may be removed. The leader then drops it from Raft.
+        if context.store.peers().iter().any(|peer| peer.voter && peer.node_id == node.id()) {
+            return Err(ApiError::RemoveManager(node.id()));
+        }
+        if !force && node.api.status.state == NodeState::Ready {
+            return Err(ApiError::RemoveReady(node.id()));
+        }
+        // The removal orphans the node's tasks, which only the planner may do.
+        let changes = remove_node(state, node.id(), Context::now());
+        Ok(WritePlan { by: Actor::Planner, guards: Vec::new(), changes, output: () })
+    };
+    commit(&context.store, plan_write).await?;
+    Ok(empty(StatusCode::OK))
+}

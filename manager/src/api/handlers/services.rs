@@ -1,0 +1,92 @@
+//! Handles the service endpoints.
+
+use super::networks;
+use crate::api::{
+    Context,
+    admission::{
+        admit,
+        service::{CreateService, UpdateService, mode_name},
+    },
+    commit::{WritePlan, commit, require_cluster},
+    filters::Filters,
+    ineffective,
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, empty, json},
+};
+use http::StatusCode;
+use serde::Serialize;
+use swarm_planner::{insert_defaults, remove_service, service_status};
+use swarm_state::State;
+use swarm_types::{RegistryAuth, Service, ServiceId};
+
+const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
+
+pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
+    // API 1.41 introduced the task counts.
+    let status = !request.version.is_before(41) && request.query.strict_flag("status")?;
+    let is_match = |service: &swarm_state::Service| {
+        let spec = &service.current.spec;
+        filters.matches_prefix("id", service.id.as_str())
+            && filters.matches_prefix("name", &spec.name)
+            && filters.matches_labels("label", &spec.labels)
+            && filters.matches_exactly("mode", mode_name(&spec.mode))
+            && filters.matches_exactly("runtime", "container")
+    };
+    let to_api =
+        |service: &swarm_state::Service| Service { service_status: status.then(|| service_status(state, service)), ..service.to_api() };
+    let services: Vec<Service> = state.services().filter(|s| is_match(s)).map(|s| to_api(s)).collect();
+    json(StatusCode::OK, &services)
+}
+
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+    require_cluster(state)?;
+    let defaults = request.query.strict_flag("insertDefaults")?;
+    let mut service = resolve::service(state, &request.target)?.to_api();
+    if defaults {
+        service.spec = insert_defaults(&service.spec);
+    }
+    json(StatusCode::OK, &service)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreateResponse {
+    #[serde(rename = "ID")]
+    id: ServiceId,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
+    let id = admit::<CreateService>(context, request).await?;
+    json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id) })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct UpdateResponse {
+    /// `null` if there are none, as in Docker.
+    warnings: Option<Vec<String>>,
+}
+
+pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let id = admit::<UpdateService>(context, request).await?;
+    json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id)).filter(|list| !list.is_empty()) })
+}
+
+pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    commit(&context.store, |state| Ok(WritePlan::new(remove_service(resolve::service(state, &request.target)?), ()))).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+fn warnings(context: &Context, request: &ApiRequest, id: ServiceId) -> Vec<String> {
+    let mut warnings = Vec::new();
+    warnings.extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
+    let state = context.store.state();
+    warnings.extend(networks::address_shortage_warnings(&state, id));
+    warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
+    warnings
+}

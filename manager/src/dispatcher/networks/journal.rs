@@ -1,0 +1,299 @@
+//! Records recent changes of cluster networks in the form that nodes receive.
+//!
+//! Every manager builds the journal from committed entries. Each change and each full network table is encoded once and shared by all
+//! sessions, so the cost of a change does not depend on the size of the network. The journal also records which entry last affected each
+//! node. A session scans its node's tasks only after such an entry.
+
+use super::ChangedRows;
+use crate::{dispatcher::networks, store::Committed};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
+use swarm_state::{IdMap, Key, Object, State, Task};
+use swarm_types::{NetworkId, NodeId, TaskState};
+
+/// A session that lags by more entries sends a complete assignment.
+const ENTRIES_MAX: usize = 4096;
+/// Limits the changes in all entries, at a few hundred bytes each. The newest entry is always kept.
+const CHANGES_MAX: usize = 1 << 16;
+
+/// The network changes of one committed log entry.
+#[derive(Debug)]
+struct Entry {
+    index: u64,
+    /// The incremental update of each changed network.
+    networks: BTreeMap<NetworkId, SharedNetworkDelta>,
+    /// The nodes whose data path address changed or was removed.
+    moved: BTreeSet<NodeId>,
+    /// The update for `moved`, which all nodes with networks receive.
+    data_paths: Option<SharedNetworkDelta>,
+    changes: usize,
+}
+
+/// The effect of a committed log entry on the nodes.
+#[derive(Debug)]
+pub(crate) struct EntryEffect {
+    /// The nodes whose tasks or configuration changed, with duplicates; `None` means all.
+    pub(crate) nodes: Option<Vec<NodeId>>,
+    pub(crate) networks: BTreeSet<NetworkId>,
+    entry: Entry,
+}
+
+impl EntryEffect {
+    /// `committed` must not be a snapshot. The caller starts a new journal for that.
+    pub(crate) fn of(committed: &Committed) -> Self {
+        let rows = ChangedRows::of(committed);
+        let (changes, networks, state) = (rows.count(), rows.network_ids(), &committed.state);
+        let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
+        let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
+        let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
+        Self { nodes: affected_nodes(committed), networks, entry }
+    }
+
+    /// Whether a node's data path address changed.
+    pub(crate) fn changes_data_path(&self) -> bool {
+        !self.entry.moved.is_empty()
+    }
+}
+
+/// The nodes whose tasks or configuration an entry changed; `None` means all.
+fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
+    let mut nodes = Vec::new();
+    for event in &committed.events {
+        match event.key {
+            Key::Cluster => return None,
+            Key::Node(id) => {
+                let addr = |o: &Option<Object>| match o {
+                    Some(Object::Node(n)) => n.manager_addr.clone(),
+                    _ => None,
+                };
+                // Every node receives the list of managers.
+                if addr(&event.old) != addr(&event.new) {
+                    return None;
+                }
+                nodes.push(id);
+            }
+            Key::Task(_) => match (&event.old, &event.new) {
+                (Some(Object::Task(old)), Some(Object::Task(new))) if !affects_node(old, new) => {}
+                (old, new) => {
+                    for object in old.iter().chain(new) {
+                        if let Object::Task(task) = object {
+                            nodes.extend(task.node_id);
+                        }
+                    }
+                }
+            },
+            Key::Network(_) => {
+                let is_ingress = |o: &Option<Object>| matches!(o, Some(Object::Network(n)) if n.spec.ingress && !n.is_removed());
+                // Every node needs the ingress network, and a session is not woken for a network that it lacks.
+                if is_ingress(&event.old) != is_ingress(&event.new) {
+                    return None;
+                }
+            }
+            // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
+            Key::Secret(_) | Key::Config(_) => {}
+            Key::Service(_) | Key::Spec(_) => {}
+        }
+    }
+    nodes.dedup();
+    Some(nodes)
+}
+
+/// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
+fn affects_node(old: &Task, new: &Task) -> bool {
+    let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
+    key(old) != key(new) || old.attachments != new.attachments
+}
+
+/// The full table of a network, or the data path addresses of all nodes, at a log index.
+#[derive(Debug)]
+struct NetworkSnapshot {
+    at: u64,
+    delta: SharedNetworkDelta,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    /// `entries` has all changes after `since`, up to and including `until`.
+    since: u64,
+    until: u64,
+    /// The state at `until`.
+    state: State,
+    entries: VecDeque<Entry>,
+    /// The number of changes in `entries`.
+    changes: usize,
+    /// Cached full tables, for nodes that are new to a network.
+    snapshots: BTreeMap<NetworkId, NetworkSnapshot>,
+    /// Cached addresses of all nodes, for nodes that get their first network.
+    data_paths: Option<NetworkSnapshot>,
+    /// The last log index that affected each node, if it is later than `all_nodes`.
+    nodes: IdMap<NodeId, u64>,
+    all_nodes: u64,
+}
+
+/// A session's position in the journal.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NetworkCursor {
+    /// The node's networks, each with the log index up to which its changes were sent.
+    pub(crate) networks: BTreeMap<NetworkId, u64>,
+    /// The log index up to which data path addresses were sent.
+    data_paths: u64,
+    /// The log index up to which the journal was processed.
+    pub(crate) until: u64,
+}
+
+/// The network changes that a session has to send.
+#[derive(Debug)]
+pub(crate) struct NetworkUpdate {
+    pub(crate) delta: NetworkDelta,
+    /// Whether the node's tasks and configuration are certainly unchanged.
+    pub(crate) only_networks: bool,
+    /// Whether the update replaces all of the node's tables. The rest of the assignment must then be complete too.
+    pub(crate) complete: bool,
+    /// The session's position after this update.
+    pub(crate) cursor: NetworkCursor,
+}
+
+impl Journal {
+    pub(crate) fn new(state: State) -> Self {
+        let applied = state.applied();
+        Self { since: applied, until: applied, all_nodes: applied, state, ..Self::default() }
+    }
+
+    /// Adds a committed entry. `state` is the state after that entry.
+    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, .. }: EntryEffect) {
+        let index = entry.index;
+        // After a reset of the journal, older entries may still arrive.
+        if index > self.until {
+            (self.until, self.state) = (index, state.clone());
+        }
+        match nodes {
+            None => {
+                self.all_nodes = self.all_nodes.max(index);
+                self.nodes.clear();
+            }
+            Some(nodes) => {
+                for id in nodes {
+                    self.nodes.insert(id, index);
+                }
+                // Removed nodes are dropped in bulk, which saves a lookup per changed task.
+                if self.nodes.len() > 2 * state.node_count() {
+                    self.nodes.retain(|id, _| state.node(*id).is_some());
+                }
+            }
+        }
+        if entry.changes == 0 {
+            return;
+        }
+        self.snapshots.retain(|id, _| state.network(*id).is_some());
+        self.changes += entry.changes;
+        self.entries.push_back(entry);
+        while self.entries.len() > ENTRIES_MAX || self.changes > CHANGES_MAX && self.entries.len() > 1 {
+            let Some(oldest) = self.entries.pop_front() else { break };
+            self.changes -= oldest.changes;
+            self.since = oldest.index;
+        }
+    }
+
+    pub(crate) fn until(&self) -> u64 {
+        self.until
+    }
+
+    /// The log index of the last entry that may have changed the node's tasks or configuration.
+    pub(crate) fn affected_at(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).copied().unwrap_or(0).max(self.all_nodes)
+    }
+
+    /// Returns `newest` if the journal has all its changes, and the journal's own state otherwise. So an assignment always contains every
+    /// change up to its generation.
+    pub(crate) fn state(&self, newest: State) -> State {
+        if newest.last_change() <= self.until { newest } else { self.state.clone() }
+    }
+
+    /// Returns the update for `node` since `cursor`, or a complete update without a cursor. `state` must come from [`state`](Self::state).
+    pub(crate) fn network_update(&mut self, state: &State, node: NodeId, cursor: Option<&NetworkCursor>) -> NetworkUpdate {
+        let affected_at = self.affected_at(node);
+        let has_same_networks =
+            |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| state.network(*id).is_some());
+        let same = cursor.filter(has_same_networks);
+        let needed = same.map_or_else(|| networks::needed_networks(state, node), |cursor| cursor.networks.keys().copied().collect());
+        // A cursor that is older than the journal needs a complete update. So does a node's first network, because a node without networks
+        // has not received the addresses of other nodes.
+        let known = cursor.filter(|cursor| cursor.until >= self.since && (needed.is_empty() || !cursor.networks.is_empty()));
+        let mut delta = match known {
+            Some(cursor) => {
+                let gone = cursor.networks.keys().filter(|id| !needed.contains(id));
+                NetworkDelta { networks_removed: gone.copied().collect(), ..NetworkDelta::default() }
+            }
+            None => networks::own_data_path(state, node),
+        };
+        let complete = known.is_none();
+        let mut cursor = known.cloned().unwrap_or_else(|| NetworkCursor { data_paths: state.applied(), ..NetworkCursor::default() });
+        // Only a node with networks gets the addresses of the other nodes, because that list can be large.
+        if complete && !needed.is_empty() {
+            let snapshot = self.data_path_snapshot(state);
+            delta.shared.push(snapshot.delta.clone());
+            cursor.data_paths = snapshot.at;
+        }
+        cursor.networks.retain(|id, _| needed.contains(id));
+        for id in needed {
+            cursor.networks.entry(id).or_insert_with(|| {
+                let snapshot = self.network_snapshot(state, id);
+                delta.shared.push(snapshot.delta.clone());
+                snapshot.at
+            });
+        }
+        self.add_changes(state, node, &cursor, &mut delta);
+        for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
+            *index = self.until.max(*index);
+        }
+        cursor.until = self.until;
+        NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
+    }
+
+    /// Adds all changes after `cursor`.
+    fn add_changes(&self, state: &State, node: NodeId, cursor: &NetworkCursor, delta: &mut NetworkDelta) {
+        let oldest = cursor.networks.values().fold(cursor.data_paths, |oldest, index| oldest.min(*index));
+        let first = self.entries.partition_point(|entry| entry.index <= oldest);
+        for entry in self.entries.range(first..) {
+            let is_new = |id: &NetworkId| cursor.networks.get(id).is_some_and(|known| entry.index > *known);
+            delta.shared.extend(entry.networks.iter().filter(|(id, _)| is_new(id)).map(|(_, update)| update.clone()));
+            if entry.index <= cursor.data_paths {
+                continue;
+            }
+            if !cursor.networks.is_empty() {
+                delta.shared.extend(entry.data_paths.clone());
+            } else if entry.moved.contains(&node) {
+                delta.shared.push(networks::data_paths(state, &[node].into()).into());
+            }
+        }
+    }
+
+    /// Returns the addresses of all nodes. The list is rebuilt once the changes since exceed a tenth of it.
+    fn data_path_snapshot(&mut self, state: &State) -> &NetworkSnapshot {
+        let is_usable = |snapshot: &NetworkSnapshot| {
+            let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
+            snapshot.at >= self.since && newer.map(|entry| entry.moved.len()).sum::<usize>() <= snapshot.delta.delta().nodes.len() / 10
+        };
+        let cached = self.data_paths.take().filter(is_usable);
+        self.data_paths
+            .insert(cached.unwrap_or_else(|| NetworkSnapshot { at: state.applied(), delta: networks::all_data_paths(state).into() }))
+    }
+
+    /// Returns the full table of a network. A cached table is usable if the journal has all changes since.
+    fn network_snapshot(&mut self, state: &State, id: NetworkId) -> &NetworkSnapshot {
+        let changes_after = |snapshot: &NetworkSnapshot| -> usize {
+            let newer = self.entries.iter().rev().take_while(|entry| entry.index > snapshot.at);
+            newer.filter(|entry| entry.networks.contains_key(&id)).map(|entry| entry.changes).sum()
+        };
+        // The table is rebuilt once the changes outnumber its endpoints.
+        let is_usable =
+            |snapshot: &NetworkSnapshot| snapshot.at >= self.since && changes_after(snapshot) <= snapshot.delta.delta().endpoints.len();
+        if !self.snapshots.get(&id).is_some_and(is_usable) {
+            self.snapshots.insert(id, NetworkSnapshot { at: state.applied(), delta: networks::network_snapshot(state, id).into() });
+        }
+        &self.snapshots[&id]
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,304 @@
+//! Builds the network tables and updates that nodes receive.
+
+pub(super) mod draining;
+pub(super) mod journal;
+mod task_aliases;
+
+use crate::store::Committed;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+use swarm_protocol::{DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment};
+use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
+use swarm_types::{
+    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ServiceId, SharedSpec,
+    TaskId, TaskState,
+};
+use task_aliases::{short_id, task_aliases};
+
+/// The keys of the network table rows that one committed entry changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct ChangedRows {
+    pub(super) networks: BTreeSet<NetworkId>,
+    pub(super) endpoints: BTreeSet<(NetworkId, TaskId)>,
+    pub(super) services: BTreeSet<(NetworkId, ServiceId)>,
+    pub(super) nodes: BTreeSet<NodeId>,
+}
+
+impl ChangedRows {
+    /// Ignores task status changes that are invisible to other nodes.
+    pub(super) fn of(committed: &Committed) -> Self {
+        let mut rows = Self::default();
+        for event in &committed.events {
+            rows.add_event(event, &committed.state);
+        }
+        rows
+    }
+
+    fn add_event(&mut self, event: &Event, state: &State) {
+        match (&event.key, &event.old, &event.new) {
+            (Key::Task(id), old, new) => {
+                let (old, new) = (as_task(old.as_ref()), as_task(new.as_ref()));
+                if old.map(visible_fields) != new.map(visible_fields) {
+                    let service = old.or(new).and_then(|t| t.service_id);
+                    for network in old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network) {
+                        self.endpoints.insert((network, *id));
+                        // A service without VIPs is on a network as long as its tasks are.
+                        self.services.extend(service.map(|service| (network, service)));
+                    }
+                }
+            }
+            (Key::Service(id), old, new) => {
+                let of = |o: &Option<Object>| match o {
+                    Some(Object::Service(s)) => Some((s.current.clone(), s.endpoint.clone())),
+                    _ => None,
+                };
+                if of(old) != of(new) {
+                    for object in old.iter().chain(new) {
+                        if let Object::Service(service) = object {
+                            self.services.extend(networks_of_service(service).map(|network| (network, *id)));
+                        }
+                    }
+                    // Every node has the ingress network, so a service that was never on it must not change it.
+                    if let (None, Some(ingress)) = (new, state.ingress())
+                        && state.tasks_of_service(*id).any(|task| is_endpoint_on(task, ingress.id))
+                    {
+                        self.services.insert((ingress.id, *id));
+                    }
+                }
+            }
+            (Key::Network(id), old, new) => {
+                let same = matches!((old, new), (Some(Object::Network(a)), Some(Object::Network(b)))
+                    if a.has_same_config(b) && a.is_removed() == b.is_removed());
+                if !same {
+                    self.networks.insert(*id);
+                }
+            }
+            (Key::Node(id), old, new) => {
+                let data_path_of = |o: &Option<Object>| match o {
+                    Some(Object::Node(node)) => data_path(node),
+                    _ => None,
+                };
+                if data_path_of(old) != data_path_of(new) {
+                    self.nodes.insert(*id);
+                }
+            }
+            (Key::Cluster | Key::Spec(_) | Key::Secret(_) | Key::Config(_), ..) => {}
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.networks.len() + self.endpoints.len() + self.services.len() + self.nodes.len()
+    }
+
+    /// The networks on which something changed.
+    pub(super) fn network_ids(&self) -> BTreeSet<NetworkId> {
+        let endpoints = self.endpoints.iter().map(|(network, _)| *network);
+        endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
+    }
+}
+
+/// The overlay networks a node needs: those of its tasks that have not ended, and the ingress network.
+pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
+    let tasks = state.tasks_of_node(node).filter(|t| !t.status.state.is_terminal());
+    let of_tasks = tasks.flat_map(|t| &t.attachments).filter(|a| !a.addresses.is_empty()).map(|a| a.network);
+    of_tasks.chain(state.ingress().map(|n| n.id)).filter(|id| state.network(*id).is_some()).collect()
+}
+
+/// Returns the port and the address of the node's own data path.
+pub(super) fn own_data_path(state: &State, node: NodeId) -> NetworkDelta {
+    let nodes = state.node(node).and_then(|n| data_path(n)).into_iter().collect();
+    NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
+}
+
+/// Returns the data path addresses of all nodes.
+pub(super) fn all_data_paths(state: &State) -> NetworkDelta {
+    NetworkDelta { nodes: state.nodes().filter_map(|n| data_path(n)).collect(), ..NetworkDelta::default() }
+}
+
+/// Returns the current data path addresses of `nodes`, or their removal.
+pub(super) fn data_paths(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkDelta {
+    let mut delta = NetworkDelta::default();
+    for id in nodes {
+        match state.node(*id).and_then(|n| data_path(n)) {
+            Some(node) => delta.nodes.push(node),
+            None => delta.nodes_removed.push(*id),
+        }
+    }
+    delta
+}
+
+/// Returns the current values of the changed rows, by network.
+pub(super) fn deltas(state: &State, rows: &ChangedRows) -> BTreeMap<NetworkId, NetworkDelta> {
+    let mut changed = BTreeMap::<NetworkId, NetworkDelta>::new();
+    // The removal of a network implies the removal of its rows.
+    let exists = |id: &&NetworkId| state.network(**id).is_some();
+    for id in rows.networks.iter().filter(exists) {
+        changed.entry(*id).or_default().networks.extend(state.network(*id).map(|n| node_network(n)));
+    }
+    for (network, task) in rows.endpoints.iter().filter(|(network, _)| exists(&network)) {
+        let delta = changed.entry(*network).or_default();
+        match state.task(*task).and_then(|t| endpoint(state, *network, t)) {
+            Some(endpoint) => delta.endpoints.push(endpoint),
+            None => delta.endpoints_removed.push((*network, *task)),
+        }
+    }
+    for (network, id) in rows.services.iter().filter(|(network, _)| exists(&network)) {
+        let delta = changed.entry(*network).or_default();
+        match state.service(*id).and_then(|s| service_on(state, *network, s)) {
+            Some(service) => delta.services.push(service),
+            None => delta.services_removed.push((*network, *id)),
+        }
+    }
+    changed
+}
+
+pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
+    let spec = state.spec(task.spec);
+    let attached = task.attachments.iter().map(|a| {
+        let config = spec.and_then(|s| config_of(s, a.network));
+        TaskAttachment {
+            network: a.network,
+            addresses: a.addresses.clone(),
+            aliases: config.map(|c| c.aliases.clone()).unwrap_or_default(),
+            driver_opts: config.map(|c| c.driver_opts.clone()).unwrap_or_default(),
+            node_local: state.network(a.network).filter(|n| n.spec.is_node_local()).map(|n| Box::new(n.to_api())),
+        }
+    });
+    attached.collect()
+}
+
+/// Returns a network with all its endpoints and services.
+pub(super) fn network_snapshot(state: &State, id: NetworkId) -> NetworkDelta {
+    let mut delta = NetworkDelta::default();
+    let Some(network) = state.network(id) else { return delta };
+    delta.networks.push(node_network(network));
+    let mut tasks = BTreeSet::new();
+    let mut services = BTreeSet::new();
+    for (_, holder) in state.addresses_of(id) {
+        match holder {
+            Key::Task(task) => drop(tasks.insert(task)),
+            Key::Service(service) => drop(services.insert(service)),
+            _ => {}
+        }
+    }
+    for task in tasks.iter().filter_map(|t| state.task(*t)) {
+        services.extend(task.service_id);
+        delta.endpoints.extend(endpoint(state, id, task));
+    }
+    let on_it = services.iter().filter_map(|s| service_on(state, id, state.service(*s)?));
+    delta.services.extend(on_it);
+    delta
+}
+
+pub(super) fn node_network(network: &Network) -> NodeNetwork {
+    let spec = &network.spec;
+    let options = &spec.driver_configuration.options;
+    NodeNetwork {
+        id: network.id,
+        name: spec.name.clone(),
+        subnets: network.subnets.clone(),
+        vni: network.vni,
+        mtu: options.get(OPTION_MTU).and_then(|mtu| mtu.parse().ok()),
+        internal: spec.internal,
+        ingress: spec.ingress,
+        attachable: spec.attachable,
+        encrypted: options.contains_key(OPTION_ENCRYPTED),
+        options: options.clone(),
+        api: (!network.is_removed()).then(|| Box::new(network.to_api())),
+    }
+}
+
+/// The parts of a task that other nodes see.
+fn visible_fields(task: &std::sync::Arc<Task>) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
+    // The container id is known earlier, but becomes a DNS name only when the task is in service.
+    let named = in_service(task).then(|| short_id(task).unwrap_or_default());
+    (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
+}
+
+fn is_endpoint(task: &Task) -> bool {
+    task.node_id.is_some() && task.status.state >= TaskState::Assigned && !task.status.state.is_terminal()
+}
+
+fn is_endpoint_on(task: &Task, network: NetworkId) -> bool {
+    is_endpoint(task) && task.attachments.iter().any(|attachment| attachment.network == network)
+}
+
+fn in_service(task: &Task) -> bool {
+    task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
+}
+
+fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEndpoint> {
+    let attachment = task.attachments.iter().find(|a| a.network == network)?;
+    let node = task.node_id.filter(|_| is_endpoint(task))?;
+    let spec = state.spec(task.spec)?;
+    let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
+    // A running task reports its ports, including the dynamically assigned ones.
+    let configured = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
+    let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
+    Some(NetworkEndpoint {
+        network,
+        task: task.id,
+        addresses: attachment.addresses.iter().map(|net| net.addr()).collect(),
+        node,
+        service: task.service_id,
+        service_name: spec.service_name.clone(),
+        name: task.full_name(spec),
+        aliases: config_of(spec, network).map(|c| c.aliases.clone()).unwrap_or_default(),
+        // Unrelated services share the ingress network, so it has no task aliases.
+        task_aliases: if !is_ingress && task.service_id.is_some() && in_service(task) {
+            task_aliases(state, task, spec)
+        } else {
+            Vec::new()
+        },
+        in_service: in_service(task),
+        host_ports: ports.cloned().collect(),
+    })
+}
+
+fn config_of(spec: &SharedSpec, network: NetworkId) -> Option<&NetworkAttachmentConfig> {
+    spec.template.networks.iter().find(|n| n.target == network.as_str())
+}
+
+/// Returns `None` if the service has no VIP, no attachment config and no task on the network.
+fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<NetworkService> {
+    let vips: Vec<IpAddr> = service.virtual_addresses().filter(|(id, _)| *id == network).map(|(_, address)| address).collect();
+    let spec = &service.current.spec;
+    let config = spec.task_template.networks.iter().find(|n| n.target == network.as_str());
+    let is_ingress = state.network(network).is_some_and(|n| n.spec.ingress);
+    let has_task = || state.tasks_of_service(service.id).any(|task| is_endpoint_on(task, network));
+    if vips.is_empty() && config.is_none() && !has_task() {
+        return None;
+    }
+    let ports = service.endpoint.ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Ingress && p.published_port != 0);
+    Some(NetworkService {
+        network,
+        service: service.id,
+        name: spec.name.clone(),
+        aliases: config.map(|c| c.aliases.clone()).unwrap_or_default(),
+        mode: spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or(EndpointMode::Vip),
+        vips,
+        ports: ports.cloned().collect(),
+    })
+}
+
+/// Every network that a service is or may be on.
+fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
+    let named = service.current.spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
+    named.chain(service.virtual_addresses().map(|(network, _)| network))
+}
+
+/// Returns `None` until the node has a data path index and an address.
+fn data_path(node: &Node) -> Option<DataPathNode> {
+    let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
+    (node.data_path_index != 0).then_some(DataPathNode { node: node.id(), index: node.data_path_index, vtep, tunnel: node.tunnel })
+}
+
+fn as_task(object: Option<&Object>) -> Option<&std::sync::Arc<Task>> {
+    match object? {
+        Object::Task(task) => Some(task),
+        _ => None,
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests the secrets and fallback addresses that a node receives.
+
+use super::*;
+use crate::{ca::first_node, dispatcher::networks::journal::EntryEffect, store::Committed};
+use swarm_state::{Batch, Change, Object};
+use swarm_types::{
+    Actor, Availability, ContainerSpec, PayloadObject, PayloadSpec, SecretReference, SharedSpec, TaskSpec, TaskStatus, Timestamp, Version,
+};
+
+fn node(n: u8) -> NodeId {
+    NodeId::from_random([n; 16])
+}
+
+fn secret(n: u8) -> SecretId {
+    SecretId::from_random([n; 16])
+}
+
+fn spec_id(n: u8) -> SpecId {
+    SpecId::from_random([n; 16])
+}
+
+/// The state with a journal of its changes.
+#[derive(Default)]
+struct World {
+    state: State,
+    journal: Journal,
+}
+
+impl World {
+    fn put(&mut self, by: Actor, objects: Vec<Object>) {
+        let changes = objects.into_iter().map(Change::update).collect();
+        let index = self.state.applied() + 1;
+        let applied = self.state.apply(index, vec![Batch { by, guards: vec![], changes }]);
+        assert!(applied.results[0].is_ok(), "{applied:?}");
+        let committed = Committed { index, events: applied.events, state: self.state.clone(), replaced: false };
+        self.journal.push(&self.state, EntryEffect::of(&committed));
+    }
+}
+
+/// A template whose container gets the secret of the same number.
+fn template(n: u8) -> Object {
+    let reference = SecretReference { secret_id: secret(n).to_string(), ..SecretReference::default() };
+    let container = ContainerSpec { secrets: vec![reference], ..ContainerSpec::default() };
+    Object::Spec(Arc::new(SharedSpec {
+        service_name: String::new(),
+        template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
+        ..swarm_fixtures::spec(spec_id(n))
+    }))
+}
+
+fn payload(n: u8) -> Object {
+    let spec = PayloadSpec { name: format!("s{n}"), data: vec![n].into(), ..PayloadSpec::default() };
+    let (created_at, updated_at) = (Timestamp::default(), Timestamp::default());
+    Object::Secret(Arc::new(PayloadObject { id: secret(n), version: Version::default(), created_at, updated_at, spec }))
+}
+
+/// Task `n` on node `on`, with the template `spec`.
+fn task(n: u8, on: u8, spec: u8, observed: TaskState) -> Task {
+    Task {
+        node_id: Some(node(on)),
+        status: TaskStatus { state: observed, ..TaskStatus::default() },
+        ..swarm_fixtures::task(TaskId::from_random([n; 16]), spec_id(spec), Timestamp::default())
+    }
+}
+
+/// Returns the secrets that the next assignment adds and removes.
+fn secret_changes(sent: &mut SentAssignments, World { state, journal }: &mut World, n: u8) -> Option<(Vec<SecretId>, Vec<SecretId>)> {
+    let update = sent.network_update(journal, state, node(n));
+    let payloads = sent.assign(state, node(n), update)?.payloads;
+    Some((payloads.secrets.iter().map(|s| s.id).collect(), payloads.secrets_removed))
+}
+
+#[test]
+fn a_node_has_a_secret_only_while_a_task_needs_it() {
+    let mut world = World::default();
+    let nodes =
+        [1, 2].map(|n| Object::Node(Arc::new(first_node(node(n), n.into(), "10.0.0.1:2377", Availability::Active, Timestamp::default()))));
+    world.put(Actor::Operator, nodes.into());
+    world.put(Actor::Operator, vec![payload(1), payload(2), template(1), template(2)]);
+    world.put(Actor::Planner, vec![Object::Task(Arc::new(task(1, 1, 1, TaskState::Assigned)))]);
+    let (mut first, mut second) = (SentAssignments::default(), SentAssignments::default());
+    assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(1)], vec![])));
+    assert_eq!(secret_changes(&mut second, &mut world, 2), Some((vec![], vec![])));
+    // Only the task with a different secret adds one.
+    let more = [task(2, 1, 1, TaskState::Assigned), task(3, 1, 2, TaskState::Assigned)];
+    world.put(Actor::Planner, more.map(|task| Object::Task(Arc::new(task))).into());
+    assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(2)], vec![])));
+    assert_eq!(secret_changes(&mut second, &mut world, 2), None);
+    // The secret is removed when its last task ends, although the task stays in the history.
+    for (task, lost) in [(1, None), (2, Some((vec![], vec![secret(1)])))] {
+        let mut ended = (**world.state.task(TaskId::from_random([task; 16])).expect("stored")).clone();
+        ended.status.state = TaskState::Failed;
+        world.put(Actor::Agent, vec![Object::Task(Arc::new(ended))]);
+        assert_eq!(secret_changes(&mut first, &mut world, 1), lost);
+    }
+    // A new session receives all needed secrets.
+    assert_eq!(secret_changes(&mut SentAssignments::default(), &mut world, 1), Some((vec![secret(2)], vec![])));
+}
+
+#[test]
+fn some_workers_are_listed_as_fallback_addresses() {
+    let mut world = World::default();
+    let nodes = (1..=20).map(|n| {
+        let mut node = first_node(node(n), n.into(), "10.0.0.1:4242", Availability::Active, Timestamp::default());
+        node.api.status.addr = if n == 3 { "fd00::3".to_owned() } else { format!("10.0.0.{n}") };
+        if n > 1 {
+            node.manager_addr = None;
+        }
+        Object::Node(Arc::new(node))
+    });
+    world.put(Actor::Operator, nodes.collect());
+    let fallback_addrs = fallback_addrs(&world.state, node(2));
+    // The list is limited, and excludes the manager and the receiving node.
+    assert_eq!(fallback_addrs.len(), FALLBACK_ADDRS_MAX);
+    assert!(fallback_addrs.contains(&"[fd00::3]:4242".to_owned()), "{fallback_addrs:?}");
+    assert!(fallback_addrs.contains(&"10.0.0.4:4242".to_owned()), "{fallback_addrs:?}");
+    assert!(!fallback_addrs.iter().any(|addr| addr.starts_with("10.0.0.1:") || addr.starts_with("10.0.0.2:")), "{fallback_addrs:?}");
+}

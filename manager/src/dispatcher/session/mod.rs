@@ -1,0 +1,475 @@
+//! Runs one session: checks the hello, registers the node with the leader, then sends assignments and receives reports.
+
+pub(super) mod assignments;
+pub(super) mod digests;
+pub(super) mod outbox;
+pub(super) mod wake_ups;
+
+use super::{
+    LinkError,
+    image_search::ImageResponse,
+    networks::draining::drain,
+    shared::{DispatcherState, SessionInbox},
+};
+use crate::quota::guard_bytes;
+use assignments::SentAssignments;
+use axum::{body::Body, response::Response};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use outbox::Outbox;
+use std::{
+    cmp::Ordering,
+    convert::Infallible,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+use swarm_pki::{ClockFault, NodeIdentity};
+use swarm_protocol::{
+    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse,
+    PROTOCOL_VERSION, StatusReport, encode, is_compatible_protocol,
+};
+use swarm_state::State;
+use swarm_types::{
+    NodeDescription, NodeId, SessionId, TaskId,
+    limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
+};
+use tokio::{sync::mpsc, time::Instant};
+use tokio_stream::wrappers::ReceiverStream;
+
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits the concurrent handshakes per node. An agent opens several only when managers respond slowly.
+pub(super) const OPENING_MAX: usize = 8;
+/// A manager that does not catch up with the agent's generation within this time redirects the agent.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Frames that may wait for a slow agent; when it does not read for [`SEND_TIMEOUT`], the session ends.
+const FRAMES_WAITING_MAX: usize = 16;
+/// Bytes that may wait for one node, those of its replaced sessions included: two frames of the largest size. More end the session.
+pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
+/// See [`FRAMES_WAITING_MAX`].
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The approximate limit for secrets and configs in one message. The rest follows in further messages.
+const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
+
+/// After a linearizable read the agent can be ahead only by entries without changes. They are applied within this time.
+const LAST_ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
+/// The error for an agent that is still ahead after [`LAST_ENTRIES_TIMEOUT`].
+const AGENT_AHEAD: &str = "a node knows a newer state than the managers; if their state was restored from a backup, \
+                      run `swarm init --force-new-cluster` so that the nodes accept it";
+
+enum SessionEnd {
+    /// The manager closes the session and sends the reason.
+    Close(CloseReason),
+    /// The agent announced the end.
+    Goodbye,
+    /// The connection broke or was silent for too long.
+    Lost(String),
+}
+
+/// Spawns the session and returns its streaming response.
+pub(super) fn open(shared: Arc<DispatcherState>, peer: NodeIdentity, from: SocketAddr, body: Body) -> Response {
+    let (frames, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(FRAMES_WAITING_MAX);
+    tokio::spawn(async move {
+        let mut session =
+            Session { shared, node_id: peer.node_id.clone(), frames, decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX), epoch: 0 };
+        let end = session.run(&peer, from, body).await;
+        if let SessionEnd::Close(mut reason) = end {
+            // A refusal quotes what the agent sent.
+            if let CloseReason::Refused(text) = &mut reason {
+                truncate_status_text(text);
+            }
+            tracing::debug!(node = %peer.node_id, ?reason, "session closed");
+            // An agent that misses this frame sees the end of the stream.
+            let _ = session.send(&FromManager::Close(reason)).await;
+        }
+    });
+    Response::new(Body::from_stream(ReceiverStream::new(receiver)))
+}
+
+struct Session {
+    shared: Arc<DispatcherState>,
+    /// From the certificate.
+    node_id: String,
+    frames: mpsc::Sender<Result<Bytes, Infallible>>,
+    decoder: FrameDecoder,
+    /// The cluster's epoch when the session began. Inside the manager, generations are log indices.
+    epoch: u64,
+}
+
+/// The drains in progress. Each yields the tasks that may then stop.
+type DrainFutures = FuturesUnordered<BoxFuture<'static, Vec<TaskId>>>;
+
+type Frames = futures_util::stream::BoxStream<'static, Result<Bytes, axum::Error>>;
+
+impl Session {
+    async fn run(&mut self, peer: &NodeIdentity, from: SocketAddr, body: Body) -> SessionEnd {
+        let Some(opening) = self.shared.opening.reserve(peer.node_id.clone(), 1) else {
+            return SessionEnd::Close(CloseReason::TryAnotherManager("too many sessions of this node are being opened".into()));
+        };
+        let mut frames = body.into_data_stream().boxed();
+        let mut hello = match tokio::time::timeout(HELLO_TIMEOUT, self.next(&mut frames)).await {
+            Ok(Ok(FromAgent::Hello(hello))) => hello,
+            Ok(Ok(_)) => return SessionEnd::Close(CloseReason::Refused("a session must begin with a hello".into())),
+            Ok(Err(end)) => return end,
+            Err(_) => return SessionEnd::Close(CloseReason::Refused("timed out waiting for the hello".into())),
+        };
+        let node_id = hello.node_id;
+        if let Err(end) = Box::pin(self.check_hello(&mut hello, peer)).await {
+            return end;
+        }
+        let session_id = SessionId::from_random(rand::random());
+        if let Err(end) = self.register(&hello, session_id, from).await {
+            return end;
+        }
+        let inbox = self.shared.add_session(
+            node_id,
+            session_id,
+            super::shared::AgentServices { remote_access: hello.remote_access, has_images: hello.has_images, has_logs: hello.has_logs },
+        );
+        drop(opening);
+        // A stop before the session was added has not closed it.
+        if *self.shared.stopping.borrow() {
+            self.shared.remove_session(ClosedSession { node_id, session_id, announced: true });
+            return SessionEnd::Close(CloseReason::TryAnotherManager("this manager stops".into()));
+        }
+        tracing::info!(%node_id, %session_id, %from, "session opened");
+        let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
+        let end = tokio::select! {
+            end = self.stream((node_id, session_id), &hello, frames, inbox) => Some(end),
+            () = tokio::time::sleep(valid_for) => None,
+        };
+        // Certificates are checked at the start of a request, and a session could outlive its certificate.
+        let end =
+            end.unwrap_or_else(|| SessionEnd::Close(CloseReason::TryAnotherManager("the certificate of this session has expired".into())));
+        // An agent that does not read counts as lost.
+        let announced = !matches!(end, SessionEnd::Lost(_) | SessionEnd::Close(CloseReason::TooSlow));
+        if let SessionEnd::Lost(reason) = &end {
+            tracing::info!(%node_id, %session_id, %reason, "session lost");
+        }
+        self.shared.remove_session(ClosedSession { node_id, session_id, announced });
+        end
+    }
+
+    /// Checks the protocol version and the node's identity and membership, and waits until this manager has caught up with the agent.
+    /// Replaces the hello's generation with a log index of the current epoch.
+    async fn check_hello(&mut self, hello: &mut Hello, peer: &NodeIdentity) -> Result<(), SessionEnd> {
+        let refused = |text: String| Err(SessionEnd::Close(CloseReason::Refused(text)));
+        if !is_compatible_protocol(hello.protocol) {
+            return refused(format!("this manager speaks protocol {PROTOCOL_VERSION}, not {}: upgrade the older host", hello.protocol));
+        }
+        if hello.node_id.as_str() != peer.node_id {
+            return refused("the node id in the hello does not match the certificate".into());
+        }
+        check_description(&hello.description)?;
+        let redirect = |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
+        let known = async {
+            let newest = self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;
+            if let Some(reason) = crate::epochs::release_reason(&newest) {
+                return Err(redirect(&reason));
+            }
+            let mut states = self.shared.store.watch_state();
+            let caught_up = states.wait_for(|state| known_index(state, hello.generation).is_some());
+            match tokio::time::timeout(LAST_ENTRIES_TIMEOUT, caught_up).await {
+                Ok(state) => state.map(|state| state.clone()).map_err(|_| redirect("this manager stops")),
+                Err(_) => {
+                    tracing::warn!(node_id = %hello.node_id, known = ?hello.generation, applied = newest.applied(), "{AGENT_AHEAD}");
+                    Err(redirect(AGENT_AHEAD))
+                }
+            }
+        };
+        let state = tokio::select! {
+            state = tokio::time::timeout(CATCH_UP_TIMEOUT, known) => state,
+            () = self.shared.until_leader_unreachable() => return Err(redirect("this manager knows no leader")),
+        };
+        let state = state.map_err(|_| redirect("this manager does not have the newest state yet"))??;
+        self.epoch = epoch(&state);
+        hello.generation = Generation::of(known_index(&state, hello.generation).unwrap_or(0));
+        if state.node(hello.node_id).is_none() {
+            return Err(SessionEnd::Close(CloseReason::Removed));
+        }
+        Ok(())
+    }
+
+    async fn register(&self, hello: &Hello, session_id: SessionId, from: SocketAddr) -> Result<(), SessionEnd> {
+        let message = LeaderMessage::Register {
+            node_id: hello.node_id,
+            session_id,
+            description: Box::new(hello.description.clone()),
+            addr: from.ip().to_string(),
+            data_path_addr: hello.data_path_addr,
+            tunnel: hello.tunnel,
+        };
+        match self.shared.link.send(message).await {
+            Ok(LeaderResponse::Done | LeaderResponse::Attached(_) | LeaderResponse::ConnectedNodes(_)) => Ok(()),
+            Ok(LeaderResponse::Refused(reason)) => Err(SessionEnd::Close(reason)),
+            Ok(LeaderResponse::NotLeader) => Err(SessionEnd::Close(CloseReason::TryAnotherManager("the leader is changing".into()))),
+            Ok(LeaderResponse::Failed(reason)) | Err(LinkError::Failed(reason)) => {
+                Err(SessionEnd::Close(CloseReason::TryAnotherManager(reason)))
+            }
+            Err(error @ LinkError::NoLeader) => Err(SessionEnd::Close(CloseReason::TryAnotherManager(error.to_string()))),
+        }
+    }
+
+    async fn stream(
+        &mut self,
+        (node_id, session_id): (NodeId, SessionId),
+        hello: &Hello,
+        mut frames: Frames,
+        inbox: SessionInbox,
+    ) -> SessionEnd {
+        let SessionInbox { wake, mut closing, mut calls_rx } = inbox;
+        let mut sent = SentAssignments::new(hello.generation);
+        let mut draining = DrainFutures::new();
+        let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
+        if let Err(end) =
+            self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(interval), clock: self.shared.link.clock() }).await
+        {
+            return end;
+        }
+        self.wait_for_journal(hello.generation).await;
+        if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
+            return end;
+        }
+        let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
+        // Only messages from the agent reset the timeout.
+        let mut received_at = Instant::now();
+        let mut reports_clock_fault = false;
+        loop {
+            let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
+            tokio::select! {
+                reason = close_requested(&mut closing) => return SessionEnd::Close(reason),
+                // Dropping `next` loses nothing: whole frames stay in the decoder.
+                frame = tokio::time::timeout_at(received_at + timeout, self.next(&mut frames)) => match frame {
+                    Err(_) => return SessionEnd::Lost("no heartbeat in time".into()),
+                    Ok(Err(end)) => return end,
+                    Ok(Ok(message)) => {
+                        received_at = Instant::now();
+                        if let FromAgent::Problems(problems) = &message {
+                            reports_clock_fault = problems.iter().any(|problem| ClockFault::find_in(problem).is_some());
+                        }
+                        if reports_clock_fault && let Err(end) = self.send(&FromManager::Clock(self.shared.link.clock())).await {
+                            return end;
+                        }
+                        match message {
+                            FromAgent::Applied { generation } => {
+                                // A generation of another epoch confirms nothing in this one.
+                                let index = if generation.epoch == self.epoch { generation.index } else { 0 };
+                                self.shared.record_applied(node_id, session_id, index);
+                            }
+                            FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
+                            FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::Copy(copy)),
+                            FromAgent::ImageList { request_id, images } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::List(images)),
+                            message => {
+                                if let Err(end) = handle_report(node_id, message, &mut outbox) {
+                                    return end;
+                                }
+                            }
+                        }
+                    }
+                },
+                () = wake.notified() => {
+                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
+                        return end;
+                    }
+                    let new_interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
+                    if new_interval != interval {
+                        interval = new_interval;
+                        if let Err(end) = self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await {
+                            return end;
+                        }
+                    }
+                }
+                Some(tasks) = draining.next(), if !draining.is_empty() => {
+                    sent.release(&tasks);
+                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
+                        return end;
+                    }
+                }
+                Some(call) = calls_rx.recv() => {
+                    if let Err(end) = self.send(&call).await {
+                        return end;
+                    }
+                }
+                acked = outbox.next_acked() => {
+                    if let Err(end) = self.send(&FromManager::StatusesAcked { seq: acked }).await {
+                        return end;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits until the journal has caught up with the agent's generation and with this manager's state.
+    async fn wait_for_journal(&self, generation: Generation) {
+        let least = generation.index.max(self.shared.store.state().last_change());
+        let mut progress = self.shared.progress.subscribe();
+        loop {
+            progress.borrow_and_update();
+            let applied = {
+                let journal = self.shared.journal.lock().expect("the lock is not poisoned");
+                journal.state(self.shared.store.state()).applied()
+            };
+            if applied >= least || progress.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The future is boxed, because it would otherwise enlarge an idle session's loop.
+    fn send_updates<'a>(
+        &'a mut self,
+        sent: &'a mut SentAssignments,
+        draining: &'a mut DrainFutures,
+        node_id: NodeId,
+        session_id: SessionId,
+    ) -> BoxFuture<'a, Result<(), SessionEnd>> {
+        Box::pin(self.send_differences(sent, draining, node_id, session_id))
+    }
+
+    async fn send_differences(
+        &mut self,
+        sent: &mut SentAssignments,
+        draining: &mut DrainFutures,
+        node_id: NodeId,
+        session_id: SessionId,
+    ) -> Result<(), SessionEnd> {
+        let (state, update) = {
+            let mut journal = self.shared.journal.lock().expect("the lock is not poisoned");
+            let state = journal.state(self.shared.store.state());
+            let update = sent.network_update(&mut journal, &state, node_id);
+            (state, update)
+        };
+        if state.node(node_id).is_none() {
+            return Err(SessionEnd::Close(CloseReason::Removed));
+        }
+        if epoch(&state) != self.epoch {
+            // The session began before `--force-new-cluster` finished. The agent would reject its assignments as outdated.
+            return Err(SessionEnd::Close(CloseReason::TryAnotherManager("the cluster started a new epoch".into())));
+        }
+        if !update.only_networks
+            && let Some(mut config) = sent.node_config(&state, node_id)
+        {
+            config.generation = self.in_epoch(config.generation);
+            self.send(&FromManager::Node(config)).await?;
+        }
+        let assign = sent.assign(&state, node_id, update);
+        // Recorded before sending, so that the confirmation cannot arrive first.
+        let on_networks = assign.as_ref().filter(|a| a.from.is_none() || !a.networks.is_empty()).map(|a| a.generation.index);
+        self.shared.record_networks(node_id, session_id, sent.networks(), sent.processed(), on_networks);
+        if let Some((removal, tasks)) = sent.take_new_drain() {
+            draining.push(Box::pin(drain(Arc::clone(&self.shared), removal, tasks)));
+        }
+        if let Some(mut assign) = assign {
+            (assign.generation, assign.from) = (self.in_epoch(assign.generation), assign.from.map(|from| self.in_epoch(from)));
+            let (generation, rest) = (assign.generation, assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE));
+            self.send(&FromManager::Assign(Box::new(assign))).await?;
+            for payloads in rest {
+                let more = Assignment { payloads, ..Assignment::empty(Some(generation), generation) };
+                self.send(&FromManager::Assign(Box::new(more))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the session's epoch to a generation.
+    fn in_epoch(&self, generation: Generation) -> Generation {
+        Generation { epoch: self.epoch, ..generation }
+    }
+
+    async fn send(&self, message: &FromManager) -> Result<(), SessionEnd> {
+        let frame = encode(message).map_err(|e| SessionEnd::Close(CloseReason::Refused(crate::chain(&e))))?;
+        let reservation = self.shared.unread.reserve(self.node_id.clone(), frame.len()).ok_or(SessionEnd::Close(CloseReason::TooSlow))?;
+        match tokio::time::timeout(SEND_TIMEOUT, self.frames.send(Ok(guard_bytes(frame, reservation)))).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err(SessionEnd::Lost("the connection broke".into())),
+            Err(_) => Err(SessionEnd::Close(CloseReason::TooSlow)),
+        }
+    }
+
+    async fn next(&mut self, frames: &mut (impl Stream<Item = Result<Bytes, axum::Error>> + Unpin)) -> Result<FromAgent, SessionEnd> {
+        loop {
+            match self.decoder.next_value() {
+                Ok(Some(message)) => return Ok(message),
+                Ok(None) => {}
+                Err(error) => return Err(SessionEnd::Close(CloseReason::Refused(crate::chain(&error)))),
+            }
+            match frames.next().await {
+                Some(Ok(bytes)) => self.decoder.extend(&bytes),
+                Some(Err(error)) => return Err(SessionEnd::Lost(error.to_string())),
+                None => return Err(SessionEnd::Lost("the agent closed the connection".into())),
+            }
+        }
+    }
+}
+
+fn epoch(state: &State) -> u64 {
+    state.cluster().map_or(0, |cluster| cluster.epoch)
+}
+
+/// The log index that an agent with `generation` has reached in this epoch; `None` while the agent is ahead of `state`.
+fn known_index(state: &State, generation: Generation) -> Option<u64> {
+    match generation.epoch.cmp(&epoch(state)) {
+        // The entries of an earlier epoch may have been lost.
+        Ordering::Less => Some(0),
+        Ordering::Equal => Some(generation.index).filter(|index| *index <= state.applied()),
+        Ordering::Greater => None,
+    }
+}
+
+fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), SessionEnd> {
+    match message {
+        FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
+        FromAgent::ImageCopy { .. } | FromAgent::ImageList { .. } => Ok(()),
+        FromAgent::Statuses { seq, mut reports } => {
+            for StatusReport { status, .. } in &mut reports {
+                replace_control(&mut status.message);
+                replace_control(&mut status.err);
+            }
+            outbox.report(seq, reports);
+            Ok(())
+        }
+        FromAgent::Description(description) => {
+            check_description(&description)?;
+            outbox.set_description(description);
+            Ok(())
+        }
+        FromAgent::Problems(mut problems) => {
+            problems.iter_mut().for_each(replace_control);
+            outbox.set_problems(problems);
+            Ok(())
+        }
+        FromAgent::Goodbye { reason } => {
+            tracing::info!(%node_id, %reason, "agent ends its session");
+            Err(SessionEnd::Goodbye)
+        }
+        FromAgent::Hello(_) => Err(SessionEnd::Close(CloseReason::Refused("received a second hello".into()))),
+    }
+}
+
+/// Refuses a description with control characters. Clients print descriptions, and terminals interpret control characters.
+fn check_description(description: &NodeDescription) -> Result<(), SessionEnd> {
+    match description.texts().find(|(_, text)| text.contains(char::is_control)) {
+        Some((what, text)) => {
+            Err(SessionEnd::Close(CloseReason::Refused(format!("the {what} {text:?} of this host has control characters"))))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Replaces all control characters but line ends and tabs. Error texts can quote the output of a container.
+fn replace_control(text: &mut String) {
+    let is_replaced = |c: char| c.is_control() && c != '\n' && c != '\t';
+    if text.contains(is_replaced) {
+        *text = text.replace(is_replaced, "\u{fffd}");
+    }
+}
+
+/// Waits until the dispatcher closes the session.
+async fn close_requested(closing: &mut tokio::sync::watch::Receiver<Option<CloseReason>>) -> CloseReason {
+    let requested = closing.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+    requested.unwrap_or(CloseReason::Replaced)
+}
+
+fn nanos(span: Duration) -> i64 {
+    i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,167 @@
+//! Decides which nodes choose the image behind a name, which nodes learn that name, and which nodes may fetch the image. Does no I/O.
+
+use ring::hmac;
+use std::collections::BTreeSet;
+use subtle::ConstantTimeEq as _;
+use swarm_protocol::images::{ImageGrant, ImageName};
+use swarm_state::State;
+use swarm_types::{ImageSharing, NodeId, Role, SharedSpec};
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SharingSettings {
+    pub(super) sharing: ImageSharing,
+    pub(super) shares_pulled: bool,
+}
+
+impl SharingSettings {
+    pub(crate) fn of(state: &State) -> Self {
+        let spec = state.cluster().map(|cluster| &cluster.api.spec);
+        let sharing = spec.and_then(|spec| spec.image_sharing).unwrap_or_default();
+        Self { sharing, shares_pulled: spec.is_some_and(|spec| spec.share_pulled_images == Some(true)) }
+    }
+
+    /// Whether a node with this role decides which config the name stands for. A digest needs such a node only if it is a registry's.
+    pub(super) fn trusts(self, role: Role, name: &ImageName) -> bool {
+        match (self.sharing, role, name.digest()) {
+            (ImageSharing::Off, ..) => false,
+            (_, Role::Manager, None) => true,
+            (_, Role::Manager, Some(_)) => self.shares_pulled,
+            (_, Role::Worker, None) => self.searches_workers(name),
+            (_, Role::Worker, Some(_)) => false,
+        }
+    }
+
+    /// Whether any worker may have built the image.
+    pub(super) fn searches_workers(self, name: &ImageName) -> bool {
+        self.sharing == ImageSharing::On && !name.has_registry()
+    }
+}
+
+/// Returns the nodes that may receive the name in a search: the managers and, for a digest, the workers that know it from a task.
+pub(super) fn informed_nodes(state: &State, name: &ImageName) -> BTreeSet<NodeId> {
+    let specs = state.specs().filter(|spec| name.digest().is_some() && image_of(spec).as_ref() == Some(name));
+    let (specs, services): (BTreeSet<_>, BTreeSet<_>) = specs.map(|spec| (spec.id, spec.service_id)).unzip();
+    let tasks = services.into_iter().flatten().flat_map(|service| state.tasks_of_service(service));
+    let of_tasks = tasks.filter(|task| specs.contains(&task.spec)).filter_map(|task| task.node_id);
+    state.nodes().filter(|node| node.role == Role::Manager).map(|node| node.id()).chain(of_tasks).collect()
+}
+
+/// Whether the node may search for the image and fetch it.
+pub(super) fn may_fetch(state: &State, node: NodeId, name: &ImageName, grant: Option<&ImageGrant>) -> bool {
+    let mut specs = state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal()).filter_map(|task| state.spec(task.spec));
+    let is_granted = || grant.zip(grant_image(state, node, name)).is_some_and(|(given, valid)| given.0.ct_eq(&valid.0).into());
+    role_of(state, node) == Role::Manager || specs.any(|spec| image_of(spec).as_ref() == Some(name)) || is_granted()
+}
+
+/// The key is the managers' join token, which all managers and no workers have. A grant needs no expiry, because a digest names the same
+/// image forever. Returns `None` for a tag.
+pub(crate) fn grant_image(state: &State, node: NodeId, name: &ImageName) -> Option<ImageGrant> {
+    name.digest()?;
+    let key = hmac::Key::new(hmac::HMAC_SHA256, state.cluster()?.api.join_tokens.as_ref()?.manager.as_bytes());
+    Some(ImageGrant(hmac::sign(&key, format!("image grant {node} {name}").as_bytes()).as_ref().to_vec()))
+}
+
+/// An unknown node counts as a worker.
+pub(super) fn role_of(state: &State, node: NodeId) -> Role {
+    state.node(node).map_or(Role::Worker, |node| node.role)
+}
+
+pub(super) fn image_of(spec: &SharedSpec) -> Option<ImageName> {
+    ImageName::parse(&spec.template.container_spec.as_ref()?.image)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use swarm_state::{Batch, Change, Cluster, Object};
+    use swarm_types::{Actor, ClusterId, ContainerSpec, ServiceId, SpecId, TaskId, TaskState, Timestamp};
+
+    /// `@1` stands for a digest of ones.
+    fn name(text: &str) -> ImageName {
+        let full = text.split_once('@').map(|(repository, digit)| format!("{repository}@sha256:{}", digit.repeat(64)));
+        ImageName::parse(full.as_deref().unwrap_or(text)).unwrap()
+    }
+
+    fn node(number: u8) -> NodeId {
+        NodeId::from_random([number; 16])
+    }
+
+    #[test]
+    fn the_settings_decide_which_roles_choose_an_image() {
+        use ImageSharing::{Managers, Off, On};
+        assert_eq!(SharingSettings::of(&State::default()).sharing, Managers);
+        for (sharing, shares_pulled, image, manager, worker) in [
+            (Managers, false, "shop", true, false),
+            (Managers, false, "registry.example/shop", true, false),
+            (Managers, false, "shop@1", false, false),
+            (Managers, true, "shop", true, false),
+            (Managers, true, "shop@1", true, false),
+            (On, false, "shop", true, true),
+            (On, false, "team/shop:1", true, true),
+            (On, false, "registry.example/shop", true, false),
+            (On, false, "localhost:5000/shop", true, false),
+            (On, false, "shop@1", false, false),
+            (On, true, "shop@1", true, false),
+            (On, true, "registry.example/shop@1", true, false),
+            (Off, true, "shop", false, false),
+            (Off, true, "shop@1", false, false),
+        ] {
+            let settings = SharingSettings { sharing, shares_pulled };
+            let trusted = [Role::Manager, Role::Worker].map(|role| settings.trusts(role, &name(image)));
+            assert_eq!(trusted, [manager, worker], "{settings:?} {image}");
+        }
+    }
+
+    /// Node 1 is the manager. Node 2 runs `shop@1`, node 3 has run it, node 4 runs the tag `shop`, and node 5 has no task.
+    fn state() -> State {
+        let now = Timestamp::default();
+        let mut swarm = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now);
+        swarm.join_tokens = Some(swarm_types::JoinTokens { worker: "w".into(), manager: "m".into() });
+        let mut objects = vec![Object::Cluster(Arc::new(Cluster::new(swarm, String::new())))];
+        for number in 1..=5 {
+            let role = if number == 1 { Role::Manager } else { Role::Worker };
+            objects.push(Object::Node(Arc::new(swarm_state::Node { role, ..swarm_fixtures::ready_node(node(number), "h", now) })));
+        }
+        for (number, image, state) in
+            [(2, "shop@1", TaskState::Preparing), (3, "shop@1", TaskState::Failed), (4, "shop", TaskState::Running)]
+        {
+            let (service, mut spec) = (ServiceId::from_random([number; 16]), swarm_fixtures::spec(SpecId::from_random([number; 16])));
+            spec.service_id = Some(service);
+            spec.template.container_spec = Some(ContainerSpec { image: name(image).to_string(), ..ContainerSpec::default() });
+            let mut task = swarm_fixtures::task(TaskId::from_random([number; 16]), spec.id, now);
+            (task.service_id, task.node_id, task.status.state) = (Some(service), Some(node(number)), state);
+            let service = swarm_fixtures::service(service, &format!("s{number}"), spec.id, now);
+            objects.extend([Object::Spec(Arc::new(spec)), Object::Service(Arc::new(service)), Object::Task(Arc::new(task))]);
+        }
+        let mut state = State::default();
+        state.apply(1, vec![Batch { by: Actor::Planner, guards: vec![], changes: objects.into_iter().map(Change::create).collect() }]);
+        state
+    }
+
+    #[test]
+    fn a_worker_learns_of_and_fetches_only_the_images_of_its_tasks() {
+        let state = state();
+        for (image, informed, fetching) in [
+            ("shop@1", &[1, 2, 3][..], &[1, 2][..]),
+            ("shop@2", &[1], &[1]),
+            ("cart@1", &[1], &[1]),
+            ("shop", &[1], &[1, 4]),
+            ("shop:2", &[1], &[1]),
+        ] {
+            assert_eq!(informed_nodes(&state, &name(image)), informed.iter().copied().map(node).collect(), "{image}");
+            assert_eq!(Vec::from_iter((1..=6).filter(|number| may_fetch(&state, node(*number), &name(image), None))), fetching, "{image}");
+        }
+    }
+
+    #[test]
+    fn a_grant_is_for_one_node_and_one_digest() {
+        let state = state();
+        let grant = grant_image(&state, node(5), &name("shop@2"));
+        for (number, image, is_allowed) in [(5, "shop@2", true), (4, "shop@2", false), (5, "shop@1", false), (5, "shop", false)] {
+            assert_eq!(may_fetch(&state, node(number), &name(image), grant.as_ref()), is_allowed, "{number} {image}");
+        }
+        assert!(!may_fetch(&state, node(5), &name("shop@2"), Some(&ImageGrant(Vec::new()))));
+        assert_eq!(grant_image(&state, node(5), &name("shop")), None);
+    }
+}

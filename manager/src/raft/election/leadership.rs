@@ -1,0 +1,104 @@
+//! Derives the [`Leadership`] from openraft's metrics.
+
+use crate::{
+    raft::{Member, Raft},
+    store::Leadership,
+};
+use openraft::{RaftMetrics, ServerState, StoredMembership, metrics::RaftServerMetrics};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use swarm_types::RemoteManager;
+use tokio::sync::watch;
+
+/// A leader without a quorum acknowledgement for this long stops acting as the leader. It may have been replaced.
+const QUORUM_LOST_AFTER_MS: u64 = 3_000;
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Publishes the leadership until Raft stops.
+pub(crate) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch::Sender<Leadership>, is_transferring: Arc<AtomicBool>) {
+    let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
+    // The term in which this member leads, and its last log index at the start of that term. The member must apply the log up to there
+    // before it acts as the leader.
+    let mut term_start: Option<(u64, u64)> = None;
+    loop {
+        let (current, is_leader) = {
+            let metrics = metrics.borrow_and_update();
+            let is_leader = metrics.state == ServerState::Leader;
+            if !is_leader {
+                term_start = None;
+            } else if term_start.is_none_or(|(term, _)| term != metrics.current_term) {
+                term_start = Some((metrics.current_term, metrics.last_log_index.unwrap_or(0)));
+            }
+            let applied = metrics.last_applied.map_or(0, |l| l.index);
+            let current = match leadership_of(&metrics, raft_id) {
+                Leadership::Local { .. } if term_start.is_none_or(|(_, end)| applied < end) => Leadership::None,
+                Leadership::Local { .. } if is_transferring.load(Ordering::Relaxed) => Leadership::None,
+                known => known,
+            };
+            (current, is_leader)
+        };
+        let is_own = current.is_own();
+        leadership.send_if_modified(|old| {
+            let changed = *old != current;
+            if changed {
+                tracing::info!(leader = ?current, "leadership changed");
+                *old = current;
+            }
+            changed
+        });
+        // A leader that is not ready can become ready with any entry or acknowledgement. Otherwise only role changes matter.
+        let changed = if is_leader && !is_own { metrics.changed().await } else { role_changed(&mut metrics, &mut roles, is_own).await };
+        if changed.is_err() {
+            leadership.send_replace(Leadership::None);
+            return;
+        }
+    }
+}
+
+type Metrics = watch::Receiver<RaftMetrics<u64, Member>>;
+type ServerMetrics = watch::Receiver<RaftServerMetrics<u64, Member>>;
+
+/// Waits for a change of leader, term or membership, without waking for every entry. On the leader it also returns periodically, because a
+/// lost quorum causes no event.
+async fn role_changed(metrics: &mut Metrics, roles: &mut ServerMetrics, is_own: bool) -> Result<(), watch::error::RecvError> {
+    tokio::select! {
+        changed = roles.changed() => changed?,
+        () = tokio::time::sleep(QUORUM_CHECK_INTERVAL), if is_own => return Ok(()),
+    }
+    // openraft updates the full metrics after the server metrics.
+    let is_in_sync = |m: &RaftMetrics<u64, Member>| {
+        let roles = roles.borrow();
+        let membership = |m: &StoredMembership<u64, Member>| *m.log_id();
+        (m.vote, m.state, m.current_leader) == (roles.vote, roles.state, roles.current_leader)
+            && membership(&m.membership_config) == membership(&roles.membership_config)
+    };
+    metrics.wait_for(is_in_sync).await.map(drop)
+}
+
+pub(crate) fn leadership_of(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> Leadership {
+    match metrics.current_leader {
+        Some(id) if id == raft_id => {
+            // Until an entry of its own term is applied, a new leader may lack writes that its predecessor acknowledged.
+            let caught_up = metrics.last_applied.is_some_and(|l| l.leader_id.term == metrics.current_term);
+            let is_only_voter = metrics.membership_config.membership().voter_ids().take(2).count() < 2;
+            let has_quorum = is_only_voter || metrics.millis_since_quorum_ack.is_some_and(|since| since < QUORUM_LOST_AFTER_MS);
+            if metrics.state == ServerState::Leader && caught_up && has_quorum {
+                Leadership::Local { term: metrics.current_term }
+            } else {
+                Leadership::None
+            }
+        }
+        // A removed member has no leader, and receives no further updates.
+        Some(_) if metrics.membership_config.membership().get_node(&raft_id).is_none() => Leadership::None,
+        Some(id) => match metrics.membership_config.membership().get_node(&id) {
+            Some(member) => Leadership::Other(RemoteManager { node_id: member.node_id, addr: member.addr.clone() }),
+            None => Leadership::None,
+        },
+        None => Leadership::None,
+    }
+}

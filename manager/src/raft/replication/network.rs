@@ -1,0 +1,264 @@
+//! Sends Raft messages to other managers.
+
+use super::pipeline::{AppendResult, PendingAppend, Pipeline};
+use crate::{
+    peer::Peers,
+    raft::{
+        Member, TypeConfig,
+        election::VoteRequests,
+        message_check::ResponseVote,
+        runtime::RPC_TIMEOUT_MAX,
+        snapshot::stream::{SnapshotHeader, send_snapshot},
+    },
+};
+use bytes::Bytes;
+use openraft::{
+    LogId, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
+    error::{Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable},
+    network::{Backoff, RPCOption, RPCTypes},
+    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+};
+use serde::{Serialize, de::DeserializeOwned};
+use std::{
+    future::Future,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use swarm_protocol::paths;
+use swarm_rpc::RpcError;
+
+/// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A follower confirms a read only after its current sync, which can be slow.
+const READ_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Creates a [`PeerClient`] per member.
+#[derive(Clone)]
+pub struct Network {
+    pub raft_id: u64,
+    pub peers: Arc<Peers>,
+    pub pipeline: Arc<Pipeline>,
+    pub(crate) vote_requests: VoteRequests,
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = PeerClient;
+
+    async fn new_client(&mut self, target: u64, node: &Member) -> PeerClient {
+        let peers = Arc::clone(&self.peers);
+        let client = PeerClient {
+            raft_id: self.raft_id,
+            target,
+            addr: node.addr.clone(),
+            peers,
+            pipeline: Arc::downgrade(&self.pipeline),
+            vote_requests: self.vote_requests.clone(),
+            replicates: false,
+        };
+        self.pipeline.add_follower(target, client.clone());
+        client
+    }
+}
+
+/// Sends Raft messages to one member.
+#[derive(Clone)]
+pub struct PeerClient {
+    raft_id: u64,
+    target: u64,
+    addr: String,
+    peers: Arc<Peers>,
+    pipeline: Weak<Pipeline>,
+    vote_requests: VoteRequests,
+    /// Whether this client has sent entries. openraft also creates clients that only confirm a read.
+    replicates: bool,
+}
+
+fn path_to(path: &str, target: u64) -> String {
+    format!("{path}?to={target}")
+}
+
+/// Returns the path at which the member `raft_id` reports its status.
+pub(crate) fn status_path(raft_id: u64) -> String {
+    path_to(paths::RAFT_STATUS, raft_id)
+}
+
+type RaftRpcError<E> = RPCError<u64, Member, E>;
+
+impl PeerClient {
+    async fn call<Q, A, E>(&self, kind: RPCTypes, path: &str, message: &Q, timeout: Duration) -> Result<A, RaftRpcError<RaftError<u64, E>>>
+    where
+        Q: Serialize,
+        A: DeserializeOwned,
+        E: std::error::Error + DeserializeOwned,
+    {
+        let encoded = Self::encode(message).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        self.call_encoded(kind, path, encoded, timeout).await
+    }
+
+    pub(super) fn encode(message: &impl Serialize) -> Result<Bytes, rmp_serde::encode::Error> {
+        rmp_serde::to_vec_named(message).map(Bytes::from)
+    }
+
+    /// Sends an encoded `AppendEntries` request.
+    pub(super) async fn append_encoded(&self, message: Bytes, timeout: Duration) -> AppendResult {
+        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, timeout).await
+    }
+
+    async fn call_encoded<A, E>(
+        &self,
+        kind: RPCTypes,
+        path: &str,
+        message: Bytes,
+        timeout: Duration,
+    ) -> Result<A, RaftRpcError<RaftError<u64, E>>>
+    where
+        A: DeserializeOwned,
+        E: std::error::Error + DeserializeOwned,
+    {
+        let (addr, path) = (self.peers.current_addr(self.target, &self.addr), path_to(path, self.target));
+        let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&addr, &path, message);
+        match tokio::time::timeout(timeout, call).await {
+            Ok(Ok(Ok(response))) => Ok(response),
+            Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
+            Ok(Err(error)) => Err(rpc_error(&error)),
+            Err(_) => Err(self.timed_out(kind, timeout).into()),
+        }
+    }
+
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<u64> {
+        Timeout { action, id: self.raft_id, target: self.target, timeout }
+    }
+
+    /// Waits for the response to entries in flight. While large entries are pending, also sends a heartbeat so that the follower starts no
+    /// election.
+    ///
+    /// Returns `None` if the heartbeat succeeds first. The caller then reports no progress, and openraft requests the entries again.
+    async fn response_or_heartbeat(
+        &self,
+        pending: PendingAppend,
+        last: LogId<u64>,
+        heartbeat: AppendEntriesRequest<TypeConfig>,
+        timeout: Duration,
+    ) -> Option<AppendResult> {
+        // A report of no progress needs a previous log id.
+        let may_take_long = pending.is_large && heartbeat.prev_log_id.is_some();
+        let response = pending.response(last);
+        tokio::pin!(response);
+        if !may_take_long {
+            return Some(response.await);
+        }
+        if let Ok(response) = tokio::time::timeout(timeout / 4, &mut response).await {
+            return Some(response);
+        }
+        tokio::select! {
+            biased;
+            response = &mut response => Some(response),
+            heartbeat_result = self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &heartbeat, timeout) => match heartbeat_result {
+                Ok(AppendEntriesResponse::Success) => None,
+                Ok(AppendEntriesResponse::HigherVote(_)) => Some(heartbeat_result),
+                // This result says nothing about the entries.
+                Ok(AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict) | Err(_) => Some(response.await),
+            },
+        }
+    }
+}
+
+/// Rejects a response with an impossible term, which this manager would otherwise adopt.
+fn require_possible<A: ResponseVote>(sent: &Vote<u64>, response: A) -> Result<A, Unreachable> {
+    match response.check_response(sent) {
+        Ok(()) => Ok(response),
+        Err(error) => {
+            tracing::warn!(%error, "rejected a Raft response");
+            Err(Unreachable::new(&error))
+        }
+    }
+}
+
+fn rpc_error<E: std::error::Error>(error: &RpcError) -> RaftRpcError<E> {
+    if must_back_off(error) { RPCError::Unreachable(Unreachable::new(error)) } else { RPCError::Network(NetworkError::new(error)) }
+}
+
+/// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a full disk. Other errors, such as a
+/// broken connection, are retried at once.
+fn must_back_off(error: &RpcError) -> bool {
+    use http::StatusCode;
+    const WAIT: [StatusCode; 4] =
+        [StatusCode::GONE, StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::INSUFFICIENT_STORAGE];
+    error.is_unreachable() || matches!(error, RpcError::Status { status, .. } if WAIT.contains(status))
+}
+
+impl PeerClient {
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
+        let (vote, before) = (rpc.vote, rpc.prev_log_id);
+        let (Some(pipeline), last) = (self.pipeline.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
+            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await;
+        };
+        let response = if let Some(last) = last {
+            self.replicates = true;
+            let pending =
+                pipeline.begin_append((self.target, self), &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+            let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
+            match self.response_or_heartbeat(pending, last, heartbeat, timeout).await {
+                Some(response) => response,
+                None => return Ok(AppendEntriesResponse::PartialSuccess(before)),
+            }
+        } else if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await {
+            return Ok(AppendEntriesResponse::Success);
+        } else {
+            self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await
+        };
+        pipeline.finish_append(self.target, vote, before, last, &response);
+        response
+    }
+}
+
+impl RaftNetwork<TypeConfig> for PeerClient {
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<RaftError<u64>>> {
+        let vote = rpc.vote;
+        // Replication messages also serve as heartbeats, so they time out after one heartbeat interval and are resent.
+        let timeout = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };
+        let response = tokio::time::timeout(timeout, self.append(rpc, timeout))
+            .await
+            .map_err(|_| self.timed_out(RPCTypes::AppendEntries, timeout))??;
+        require_possible(&vote, response).map_err(RPCError::Unreachable)
+    }
+
+    async fn vote(&mut self, rpc: VoteRequest<u64>, _option: RPCOption) -> Result<VoteResponse<u64>, RaftRpcError<RaftError<u64>>> {
+        let request = self.call(RPCTypes::Vote, paths::RAFT_VOTE, &rpc, RPC_TIMEOUT_MAX);
+        let response = self.vote_requests.observe(&rpc, request).await?;
+        require_possible(&rpc.vote, response).map_err(RPCError::Unreachable)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote<u64>,
+        snapshot: Snapshot<TypeConfig>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+        let header = SnapshotHeader { vote, meta: snapshot.meta };
+        let path = path_to(paths::RAFT_SNAPSHOT, self.target);
+        let send =
+            send_snapshot(Arc::clone(&self.peers), self.peers.current_addr(self.target, &self.addr), path, header, snapshot.snapshot);
+        tokio::select! {
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = send => match sent {
+                Ok(Ok(response)) => require_possible(&vote, response).map_err(StreamingError::Unreachable),
+                Ok(Err(fatal)) => Err(StreamingError::RemoteError(RemoteError::new(self.target, fatal))),
+                Err(error) if must_back_off(&error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
+                Err(error) => Err(StreamingError::Network(NetworkError::new(&error))),
+            },
+        }
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
+    }
+}
+
+#[cfg(test)]
+mod tests;

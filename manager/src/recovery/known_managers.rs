@@ -1,0 +1,99 @@
+//! Keeps the addresses of the other managers in `managers.json`, so that a manager with a damaged log can rejoin. Keeps the
+//! epoch of the state in a file for the agent.
+
+use crate::{raft::RaftNode, recovery::member, store::Store};
+use serde::{Deserialize, Serialize};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use swarm_protocol::EPOCH_FILE;
+use swarm_types::{NodeId, RemoteManager};
+
+const FILE: &str = "managers.json";
+/// The delay after a failed write, for example on a full disk.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The content of the file, which exists once this manager has finished joining.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownManagers {
+    /// The node that owns the state directory.
+    pub node_id: NodeId,
+    pub others: Vec<RemoteManager>,
+}
+
+impl KnownManagers {
+    /// Reads the file. It is only a hint, so a malformed file counts as missing.
+    pub fn load(dir: &Path) -> io::Result<Option<Self>> {
+        match member::load(&dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(path = %dir.join(FILE).display(), %error, "the list of managers is malformed");
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
+    /// Removes the file, if it exists.
+    pub fn remove(dir: &Path) -> io::Result<()> {
+        match std::fs::remove_file(dir.join(FILE)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Keeps the file up to date until Raft stops.
+pub async fn run(dir: PathBuf, node_id: NodeId, raft: RaftNode) {
+    let mut metrics = raft.raft.server_metrics();
+    let mut written: Option<KnownManagers> = None;
+    loop {
+        let current = {
+            let metrics = metrics.borrow_and_update();
+            let membership = metrics.membership_config.membership();
+            // A removed member keeps its last list.
+            membership.get_node(&raft.raft_id).is_some().then(|| {
+                let others = membership.nodes().filter(|(_, member)| member.node_id != node_id);
+                let others = others.map(|(_, member)| RemoteManager { node_id: member.node_id, addr: member.addr.clone() });
+                KnownManagers { node_id, others: others.collect() }
+            })
+        };
+        let mut failed = false;
+        if let Some(current) = current.filter(|current| written.as_ref() != Some(current)) {
+            match save(&dir, FILE, current.clone()).await {
+                Ok(()) => written = Some(current),
+                Err(error) => {
+                    tracing::warn!(%error, "could not save the list of managers");
+                    failed = true;
+                }
+            }
+        }
+        if failed {
+            tokio::time::sleep(RETRY_DELAY).await;
+        } else if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Keeps [`EPOCH_FILE`] up to date until the store stops. The epoch in the file never decreases, although a restart replays older ones.
+pub(crate) async fn save_epoch(dir: PathBuf, store: Store) {
+    let mut cluster_rx = store.watch_cluster();
+    // An unreadable file is replaced.
+    let mut written: Option<u64> = member::load(&dir.join(EPOCH_FILE)).unwrap_or_default();
+    while let Ok(Some(epoch)) = cluster_rx.wait_for(|c| c.as_ref().map(|c| c.epoch) > written).await.map(|c| c.as_ref().map(|c| c.epoch)) {
+        match save(&dir, EPOCH_FILE, epoch).await {
+            Ok(()) => written = Some(epoch),
+            Err(error) => {
+                tracing::warn!(%error, "could not save the epoch of the state");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn save(dir: &Path, name: &'static str, value: impl Serialize + Send + 'static) -> io::Result<()> {
+    let dir = dir.to_owned();
+    tokio::task::spawn_blocking(move || member::save(&dir, name, &value)).await.map_err(io::Error::other)?
+}

@@ -1,0 +1,117 @@
+//! Turns a backup into the state of a new Raft group whose only member is this manager.
+//!
+//! The cluster keeps its id, its root CA and its join tokens, so the surviving nodes still trust it. This host becomes a new node, and the
+//! former managers become workers. A new epoch makes the agents accept a state that is older than their assignments. The stream arrives
+//! over a socket, so its secrets reach the disk only in the encrypted snapshot.
+
+use crate::{
+    blocking, ca,
+    peer::{DIAL_TIMEOUT, Peers},
+    raft::{Member, RaftNode, StateSnapshot},
+    recovery::force_new,
+    store::Leadership,
+};
+use anyhow::{Context, Result, bail, ensure};
+use axum::body::Body;
+use futures_util::future::join_all;
+use http::Request;
+use openraft::{CommittedLeaderId, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufRead, BufReader, Read as _},
+    os::unix::net::UnixStream,
+    path::Path,
+    sync::Arc,
+    time::Instant,
+};
+use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
+use swarm_protocol::paths;
+use swarm_state::{Batch, Change, Cluster, Node, Object, State};
+use swarm_types::{
+    Actor, Role, Timestamp,
+    backup::{BackupHeader, TRAILER},
+};
+
+/// A busy manager or a lost packet can make one probe time out. A refused probe is not repeated.
+const PROBES_MAX: u32 = 3;
+
+/// Reads the backup from `socket`, and returns its state with `node` as the only manager. Saves a certificate for that node.
+pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) -> Result<State> {
+    let stream = UnixStream::connect(socket).context("could not receive the backup from the agent")?;
+    let mut state = blocking::run(move || read_backup(BufReader::with_capacity(64 << 10, stream))).await??;
+    let cluster = state.cluster().context("the backup contains no cluster")?;
+    let roots = RootBundle::from_pem(&cluster.api.tls_info.trust_root)?;
+    let peers = Arc::new(Peers::new(Arc::new(swarm_pki::client_config_ca(&roots))));
+    require_managers_gone(&state, &peers).await?;
+
+    let restored = Cluster { restored_at: Some(crate::now()), ..(**cluster).clone() };
+    apply(&mut state, vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
+    // The state does not contain `node` yet, so this demotes every manager.
+    let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", force_new::unix_time());
+    apply(&mut state, demotions)?;
+
+    let key = NodeKey::generate().context("could not create this node's key")?;
+    let signed = ca::issue_with_root_key_first(&peers, &state, &key.csr_pem()?, node.id(), Role::Manager).await;
+    let chain = signed.map_err(|error| anyhow::anyhow!("could not sign this node's certificate: {}", error.message))?;
+    node.key_digest = Some(key.digest());
+    let credentials = Credentials::new(&chain, key)?;
+    node.certificate_until = Timestamp::from_system(credentials.identity().not_after);
+    apply(&mut state, vec![Change::create(Object::Node(Arc::new(node)))])?;
+    certs.save_roots(&roots).context("could not write the root certificate")?;
+    certs.save(&credentials).context("could not write this node's certificate")?;
+    Ok(state)
+}
+
+fn read_backup(mut input: impl BufRead) -> Result<State> {
+    let header = BackupHeader::read(&mut input)?;
+    let state = State::read_from(&mut input).context("the backup is damaged or incomplete")?;
+    let mut rest = Vec::new();
+    input.take(TRAILER.len() as u64 + 1).read_to_end(&mut rest)?;
+    ensure!(rest == TRAILER, "the backup is damaged or incomplete");
+    tracing::info!(cluster = %header.cluster_id, created_at = %header.created_at, index = header.index, "restoring a backup");
+    Ok(state)
+}
+
+/// A running manager has a newer state than the backup, and two clusters with one identity would compete for the workers.
+async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
+    let probe = async |addr| {
+        for _ in 0..PROBES_MAX {
+            let started = Instant::now();
+            let request = Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
+            // TLS verifies that the server belongs to this cluster.
+            match peers.send(addr, request).await {
+                Ok(_) => return Some(addr),
+                Err(_) if started.elapsed() < DIAL_TIMEOUT => break,
+                Err(error) => tracing::info!(%error, "a manager of the backup does not respond"),
+            }
+        }
+        None
+    };
+    let probes = state.managers().filter_map(|node| node.manager_addr.as_deref()).map(probe);
+    if let Some(addr) = join_all(probes).await.into_iter().flatten().next() {
+        bail!(
+            "a manager of this swarm still runs at {addr}; if it has no quorum, run `swarm init --force-new-cluster` there; \
+             to go back to the backup, run `swarm leave --force` on every manager first"
+        );
+    }
+    Ok(())
+}
+
+fn apply(state: &mut State, changes: Vec<Change>) -> Result<()> {
+    let applied = state.apply(state.applied() + 1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]);
+    applied.results.into_iter().try_for_each(|result| result.map(drop)).context("the state in the backup is inconsistent")
+}
+
+/// Installs the state as the snapshot of a former leader, and waits until this manager has succeeded it.
+pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Result<()> {
+    // No real member has the id zero.
+    let (term, former_leader) = (1, 0);
+    let last_log_id = Some(LogId::new(CommittedLeaderId::new(term, former_leader), state.applied()));
+    let group = Membership::new(vec![BTreeSet::from([raft.raft_id])], BTreeMap::from([(raft.raft_id, member)]));
+    let snapshot_id = format!("{term}-{}", state.applied());
+    let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, group), snapshot_id };
+    let snapshot = Snapshot { meta, snapshot: Box::new(StateSnapshot(state)) };
+    raft.install_snapshot(Vote::new_committed(term, former_leader), snapshot).await.context("could not store the restored state")??;
+    raft.store().leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
+    Ok(())
+}
