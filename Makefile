@@ -1,4 +1,4 @@
-# Every recipe is one line; the logic is in scripts/ and in crates/xtask.
+# Every recipe is one line; the logic is in scripts/ and in crates/dev/xtask.
 .PHONY: help setup build test unit sim bench chaos demo demo-down man check fix
 
 help: ## List the targets
