@@ -26,10 +26,10 @@ chaos: setup ## Inject random faults into five hosts under write load and check 
 	@sh scripts/chaos.sh "$(MINUTES)" "$(SEED)"
 
 demo: setup ## Start a swarm on this machine and call a service through the routing mesh
-	@sh scripts/demo.sh
+	@sh examples/demo/up.sh
 
 demo-down: ## Remove everything that `make demo` started
-	@sh scripts/demo_down.sh
+	@sh examples/demo/down.sh
 
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/man.sh
@@ -39,7 +39,7 @@ packages: setup ## Write a .deb, an .rpm and a .tar.gz to target/packages
 	@sh scripts/packages.sh
 
 test-packages: packages ## Test the packages on Debian 11 to 13 under systemd, and beside firewalld and ufw; needs root, debootstrap and systemd-container
-	@sh scripts/systemd.sh && sh scripts/firewalls.sh
+	@sh tests/system/systemd.sh && sh tests/system/firewalls.sh
 
 release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums to target/releases, commit and tag
 	@sh scripts/release.sh "$(VERSION)"

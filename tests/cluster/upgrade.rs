@@ -1,7 +1,7 @@
 //! Tests a rolling upgrade of three managers and two workers under write load, in the order of `docs/guides/upgrade.md`.
 //!
 //! `SWARM_UPGRADE_FROM` and `SWARM_UPGRADE_TO` name the directories of the old and the new programs. Both default to the current build.
-//! `scripts/upgrade.sh` runs this scenario with two different builds.
+//! `tests/system/upgrade.sh` runs this scenario with two different builds.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;

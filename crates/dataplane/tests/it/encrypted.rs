@@ -205,7 +205,7 @@ fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     ensure(&mut bed.planes[0], &encrypted(1, keys));
 }
 
-/// `scripts/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
+/// `tests/system/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
 #[test]
 #[ignore = "needs a kernel with WireGuard"]
 fn the_kernel_and_a_process_interoperate() {

@@ -3,8 +3,8 @@
 #
 # Needs root, debootstrap, systemd-container and the packages of `make packages`.
 set -eu
-cd "$(dirname "$0")/.."
-. scripts/systemd_lib.sh
+cd "$(dirname "$0")/../.."
+. tests/system/systemd_lib.sh
 
 reaches_outside() { inside sh -c 'docker exec "$(docker ps --quiet --filter name=web)" /busybox timeout 2 /busybox wget -qO- http://192.0.2.2/'; }
 mesh_works() { is_published 8080 && reaches_outside; }

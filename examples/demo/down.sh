@@ -2,7 +2,7 @@
 # Removes the demo's services, swarm and agent, and dockerd if the demo started it. The script is idempotent and also cleans up
 # after a failed demo.
 set -eu
-. "$(dirname "$0")/demo_lib.sh"
+. "$(dirname "$0")/lib.sh"
 become_root
 
 remove_client

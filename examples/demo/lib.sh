@@ -1,7 +1,7 @@
 # Paths and process helpers that the demo scripts source.
 # shellcheck shell=sh
 
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 bin=${CARGO_TARGET_DIR:-$root/target}/debug
 # The path is short, because socket paths are limited to 107 bytes.
 demo_dir=${SWARM_DEMO_DIR:-/var/lib/swarm-demo}

@@ -4,7 +4,7 @@
 # With REV it upgrades from that revision to this tree. Without REV it upgrades from this tree to a copy that is patched like a next
 # release: higher versions, new fields and new session messages.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM

@@ -4,8 +4,8 @@
 #
 # Needs root, debootstrap and systemd-container. Takes some minutes per release.
 set -eu
-cd "$(dirname "$0")/.."
-. scripts/systemd_lib.sh
+cd "$(dirname "$0")/../.."
+. tests/system/systemd_lib.sh
 
 pid_of() { inside systemctl show --value --property MainPID "$1"; }
 manager_is() { [ "$(pid_of swarm-manager)" = "$1" ]; }

@@ -2,7 +2,7 @@
 # Starts a single-node swarm with a service behind the routing mesh, and sends it requests from a separate network namespace. The
 # script is idempotent. `make demo-down` removes the demo.
 set -eu
-. "$(dirname "$0")/demo_lib.sh"
+. "$(dirname "$0")/lib.sh"
 
 # The build runs as the calling user, before the script becomes root.
 if [ "${SWARM_DEMO_BUILT:-}" != yes ]; then

@@ -3,7 +3,7 @@
 # WireGuard on both sides, and against userspace WireGuard. Needs root for apt-get, qemu-system-x86, busybox-static, iproute2 and
 # nftables. Takes minutes, because the CPU is emulated.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 for tool in qemu-system-x86_64 busybox ip nft dpkg-deb; do
 	command -v "$tool" >/dev/null || {
