@@ -16,8 +16,8 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, service, swarm_stdout, update};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
-use crate::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
-use crate::failover::{expect_no_restarts, leader};
+use crate::faults::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
+use crate::faults::failover::{expect_no_restarts, leader};
 
 const MANAGERS: u8 = 3;
 const WORKERS: u8 = 2;

@@ -11,7 +11,7 @@ use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, words};
 use swarm_tests::{TIMEOUT, text_at};
 
-use crate::metrics::expect_metric;
+use crate::operations::metrics::expect_metric;
 
 /// The bcrypt hash of the password below, at a low cost.
 const HTPASSWD: &str = "me:$2b$05$abcdefghijklmnopqrstuudOv0F1kaz3Xh7fxP.RlrrTv0Q7I9qxG\n";

@@ -11,8 +11,8 @@ use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::walkthrough::run_walkthrough;
 use swarm_tests::{TIMEOUT, expect_not_in_swarm, state_files, swarm_info, task_containers_on};
 
-use crate::failover::expect_no_restarts;
-use crate::failover::writer::{WriteRecorder, config_names};
+use crate::faults::failover::expect_no_restarts;
+use crate::faults::failover::writer::{WriteRecorder, config_names};
 
 const WORKER: u8 = 4;
 /// The hosts that start outside the swarm.

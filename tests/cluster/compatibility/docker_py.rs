@@ -10,7 +10,7 @@ use swarm_tests::scenario::{CheckOrder, Scenario};
 
 /// The version that the test was written with.
 pub(crate) const PACKAGE: &str = "docker==7.1.0";
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/docker_py/drive.py");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/compatibility/docker_py/drive.py");
 pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(480);
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

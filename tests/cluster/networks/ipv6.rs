@@ -22,7 +22,9 @@ const PUBLISHED_PORT: u16 = 18_080;
 const CHECKS: &[Check<Cluster>] = &[
     ("networks are shown with both kinds of subnets, IPv4 first", networks_are_shown),
     ("tasks of two subnets reach each other over IPv4 and IPv6", tasks_reach_each_other),
-    ("doctor probes the paths over IPv6", |cluster| crate::doctor::expect_findings(cluster, 1, 0, &["connected peers (1)"]).map(drop)),
+    ("doctor probes the paths over IPv6", |cluster| {
+        crate::operations::doctor::expect_findings(cluster, 1, 0, &["connected peers (1)"]).map(drop)
+    }),
     ("forward and reverse DNS work", names_resolve),
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("tasks of another network are not reached", networks_are_isolated),

@@ -10,8 +10,8 @@ use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{TIMEOUT, task_containers_on};
 
-use crate::failover::writer::{WriteRecorder, config_names};
-use crate::failover::{expect_no_restarts, leader};
+use crate::faults::failover::writer::{WriteRecorder, config_names};
+use crate::faults::failover::{expect_no_restarts, leader};
 
 const WORKER: u8 = 4;
 

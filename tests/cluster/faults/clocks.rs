@@ -26,7 +26,7 @@ fn worker_behind(cluster: &Cluster) -> Result<()> {
     restart_with_clock(cluster, WORKER, offset_to_1970()?)?;
     wait_for_clock_warning(cluster, WORKER)?;
     cluster.until("the clock in the node's status", TIMEOUT, || expect_clock_warning(&cluster.node(WORKER)?["Status"].to_string()))?;
-    crate::doctor::expect_findings(cluster, MANAGER, 1, &["ERROR: h2: clock: this host's clock says 1970"])?;
+    crate::operations::doctor::expect_findings(cluster, MANAGER, 1, &["ERROR: h2: clock: this host's clock says 1970"])?;
     let promoted = cluster.docker(MANAGER, &["node", "promote", cluster.host(WORKER).hostname()])?;
     ensure!(promoted.code() == Some(1), "{promoted}");
     expect_clock_warning(&promoted.stderr)?;

@@ -11,7 +11,7 @@ use swarm_tests::scenario::{Check, CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{create, format_tasks, remove, swarm_stdout, wait_for_container, wait_for_replacement};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, swarm_info};
 
-use crate::autolock_and_ca::{is_node_key_plaintext, is_sealed};
+use crate::membership::autolock_and_ca::{is_node_key_plaintext, is_sealed};
 
 const CHECKS: &[Check<Hosts>] = &[
     ("containers return without a manager", containers_return_without_a_manager),
@@ -58,7 +58,8 @@ impl Hosts {
 }
 
 fn set_up() -> Result<Hosts> {
-    let newer_engine = crate::newer_engine::fetch_engine().inspect_err(|error| println!("both hosts use one engine: {error:#}")).ok();
+    let newer_engine =
+        crate::compatibility::newer_engine::fetch_engine().inspect_err(|error| println!("both hosts use one engine: {error:#}")).ok();
     let testbed = Testbed::up(2)?;
     testbed.host(2).stop_dockerd()?;
     testbed.host(2).start_dockerd_from(newer_engine.as_deref(), &[])?;

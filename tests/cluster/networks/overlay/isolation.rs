@@ -11,7 +11,7 @@ use swarm_tests::{LONG_TIMEOUT, TIMEOUT, create_service, networks::task_endpoint
 
 use super::{PORT, PUBLISHED_PORT, spec};
 
-const GUIDE: &str = include_str!("../../../docs/concepts/networking.md");
+const GUIDE: &str = include_str!("../../../../docs/concepts/networking.md");
 /// All senders run on this host. Most receivers also run on [`FAR`].
 const NEAR: u8 = 2;
 const FAR: u8 = 3;

@@ -8,7 +8,7 @@ use swarm_tests::scenario::{CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{TIMEOUT, swarm_info};
 
-use crate::autolock_and_ca::{is_sealed, restart_locked, unlock};
+use crate::membership::autolock_and_ca::{is_sealed, restart_locked, unlock};
 
 /// The agent responds after this time even if the node is not active.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,7 +56,7 @@ fn nodes_renew(cluster: &Cluster) -> Result<()> {
         "cd /run && openssl genrsa -traditional -out ca.key 2048 && openssl req -x509 -key ca.key -days 999 -subj /CN=own | tee ca.pem";
     let root = cluster.host(1).sh(script)?.ok()?;
     swarm_stdout(cluster, "ca --rotate --detach --ca-cert /run/ca.pem --ca-key /run/ca.key")?;
-    crate::external_ca::wait_for_root(cluster, &root, 2)
+    crate::membership::external_ca::wait_for_root(cluster, &root, 2)
 }
 
 fn unlock_returns_when_active(cluster: &Cluster) -> Result<()> {

@@ -6,7 +6,7 @@ use swarm_testkit::{BUSYBOX, Cluster, Output, Request, SLEEP, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_api_error, remove_service, text_at};
 
-use crate::newer_engine::{fetch_engine, mixed_cluster};
+use crate::compatibility::newer_engine::{fetch_engine, mixed_cluster};
 
 const MANAGER: u8 = 1;
 const WORKER: u8 = 2;

@@ -10,9 +10,9 @@ use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, cache_dir, text_at, walkthrough::build_images};
 
-use crate::docker_py::{self, INSTALL_TIMEOUT, ensure_venv};
+use crate::compatibility::docker_py::{self, INSTALL_TIMEOUT, ensure_venv};
 
-const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/clients");
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/compatibility/clients");
 const ANSIBLE_PACKAGES: &[&str] = &["ansible-core==2.18.6", "Jinja2==3.1.6", "requests==2.32.3", "urllib3==2.4.0", docker_py::PACKAGE];
 /// This package contains `community.docker` among a hundred other collections.
 const ANSIBLE_COLLECTIONS: &str = "ansible==11.6.0";

@@ -14,7 +14,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new(
         "macvlan",
         CheckOrder::Sequence,
-        crate::newer_engine::mixed_cluster,
+        crate::compatibility::newer_engine::mixed_cluster,
         &[
             ("tasks serve the LAN, the routing mesh and an overlay network", tasks_serve_all_networks),
             ("a worker shows the network and runs containers on it", worker_runs_containers),

@@ -27,7 +27,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the manager reaches the containers of either engine", remote_access_reaches_both_engines),
     ("a container that connects later resolves names on either engine", later_connections_resolve_names),
     ("nothing is left on either engine", nothing_is_left),
-    ("volumes, disk usage and pruning", |cluster| crate::swarm_cli::host_commands(cluster, 2)),
+    ("volumes, disk usage and pruning", |cluster| crate::compatibility::swarm_cli::host_commands(cluster, 2)),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

@@ -8,7 +8,7 @@ use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
 use swarm_tests::services::{remove, service, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
 
-use crate::registry::{self, Registry};
+use crate::one_host::registry::{self, Registry};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("a worker does not choose the image of another node", workers_do_not_choose_images),
@@ -49,8 +49,8 @@ fn trusting_workers(cluster: &Cluster, check: impl FnOnce(&Cluster) -> Result<()
 
 /// Each agent has the default sockets and an empty configuration file.
 fn with_default_settings() -> Result<Cluster> {
-    let binaries =
-        crate::newer_engine::fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let binaries = crate::compatibility::newer_engine::fetch_engine()
+        .map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
     let testbed = Testbed::up(3)?;
     testbed.host(3).stop_dockerd()?;
     testbed.host(3).start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;
@@ -63,7 +63,7 @@ fn with_default_settings() -> Result<Cluster> {
 }
 
 pub(crate) fn sh(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
-    run_with_timeout(crate::remote_access::shell(cluster, number, script)?, 2 * LONG_TIMEOUT, None)
+    run_with_timeout(crate::one_host::remote_access::shell(cluster, number, script)?, 2 * LONG_TIMEOUT, None)
 }
 
 /// Builds an image with two layers of random data, which stay the same for one name, and a top layer with the file `/version`.

@@ -6,8 +6,8 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, swarm_info, task_containers_on};
 
-use crate::doctor::expect_findings;
-use crate::failover::writer::{config_names, write_one};
+use crate::faults::failover::writer::{config_names, write_one};
+use crate::operations::doctor::expect_findings;
 
 const DAY: i64 = 24 * 3600;
 const HOSTS: u8 = 4;

@@ -8,7 +8,7 @@ use swarm_testkit::{BUSYBOX, Cluster, Output, WEB_1};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
 
-use crate::image_sharing::{build, set_up};
+use crate::one_host::image_sharing::{build, set_up};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("docker run spreads containers", containers_are_spread),
@@ -32,7 +32,7 @@ fn sh(cluster: &Cluster, script: &str) -> Result<Output> {
         docker() { $NEW_DOCKER "$@"; }
         node_of() { docker inspect -f '{{.Node.Name}}' "$@"; }
         on() { echo --label=com.docker.swarm.constraints=node.hostname==$1; }"#;
-    crate::image_sharing::sh(cluster, 1, &format!("{functions}\n{script}"))
+    crate::one_host::image_sharing::sh(cluster, 1, &format!("{functions}\n{script}"))
 }
 
 fn remove_all(cluster: &Cluster) -> Result<()> {
@@ -164,7 +164,7 @@ fn lists_are_in_order(cluster: &Cluster) -> Result<()> {
 }
 
 fn compose(cluster: &Cluster, script: &str) -> Result<Output> {
-    let binary = crate::newer_engine::fetch_engine()?.join("docker-compose");
+    let binary = crate::compatibility::newer_engine::fetch_engine()?.join("docker-compose");
     sh(cluster, &format!("compose() {{ {} --progress quiet \"$@\"; }}; {script}", binary.display()))
 }
 

@@ -1,0 +1,8 @@
+//! Conformance with Docker Swarm, and real clients and engines.
+
+pub(crate) mod clients;
+pub(crate) mod conformance;
+pub(crate) mod docker_cli;
+pub(crate) mod docker_py;
+pub(crate) mod newer_engine;
+pub(crate) mod swarm_cli;

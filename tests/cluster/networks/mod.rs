@@ -1,0 +1,8 @@
+//! Cluster networks and the routing mesh.
+
+pub(crate) mod changes;
+pub(crate) mod encrypted;
+pub(crate) mod ipv6;
+pub(crate) mod macvlan;
+pub(crate) mod overlay;
+pub(crate) mod views;

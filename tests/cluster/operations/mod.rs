@@ -1,0 +1,10 @@
+//! What an operator does: backup, recovery, upgrade, diagnosis and migration.
+
+pub(crate) mod backup;
+pub(crate) mod doctor;
+pub(crate) mod examples;
+pub(crate) mod golden;
+pub(crate) mod metrics;
+pub(crate) mod migration;
+pub(crate) mod recovery;
+pub(crate) mod upgrade;
