@@ -1,25 +1,17 @@
 //! Lists the benchmarks. Each one produces a table, and `RESULTS.md` summarizes the tables.
 
 mod backup;
-mod create;
-mod drain;
 mod exec;
 mod failover;
 mod hollow;
 mod host_gone;
 mod idle;
 mod images;
-mod logs;
-mod ls;
 mod metrics;
-mod network;
+mod networks;
 mod place;
 mod ps;
-mod rules;
-mod stack;
-mod start;
-mod tables;
-mod update;
+mod services;
 mod writes;
 
 pub use hollow::lines as hollow_lines;
@@ -27,7 +19,7 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, tables::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[
@@ -35,17 +27,17 @@ pub const BENCHMARKS: &[Benchmark] = &[
     failover::BENCHMARK,
     host_gone::BENCHMARK,
     place::BENCHMARK,
-    create::BENCHMARK,
-    update::BENCHMARK,
-    drain::BENCHMARK,
-    stack::BENCHMARK,
-    network::BENCHMARK,
-    start::BENCHMARK,
-    rules::BENCHMARK,
+    services::create::BENCHMARK,
+    services::update::BENCHMARK,
+    services::drain::BENCHMARK,
+    services::stack::BENCHMARK,
+    networks::network::BENCHMARK,
+    networks::start::BENCHMARK,
+    networks::rules::BENCHMARK,
     hollow::BENCHMARK,
     idle::BENCHMARK,
-    ls::BENCHMARK,
-    logs::BENCHMARK,
+    services::ls::BENCHMARK,
+    services::logs::BENCHMARK,
     exec::BENCHMARK,
     images::BENCHMARK,
     ps::BENCHMARK,

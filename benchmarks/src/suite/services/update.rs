@@ -12,7 +12,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Host, Request, Response, SLEEP};
 
-pub(super) const BENCHMARK: Benchmark =
+pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "update", title: "Rolling update of 20 replicas on three hosts, start-first", run };
 
 const HOSTS: u8 = 3;

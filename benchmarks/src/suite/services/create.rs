@@ -14,7 +14,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Host, Request, SLEEP};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "create", title: "Replicas on three hosts, create → all running", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "create", title: "Replicas on three hosts, create → all running", run };
 
 const HOSTS: u8 = 3;
 const COUNTS: [usize; 3] = [1, 10, 30];

@@ -16,7 +16,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Host, Request, Testbed, bin_dir};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "network", title: "Traffic between tasks on two hosts", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "network", title: "Traffic between tasks on two hosts", run };
 
 /// There are many short rounds, because CPU scheduling makes single samples differ by a tenth.
 const ROUNDS: usize = 31;

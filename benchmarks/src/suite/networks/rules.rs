@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_dataplane::{Dataplane, DesiredState, Netns, Network, Peer, Prefix, Subnet, UserspaceTunnel};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "rules", title: "A change among 500 services on one network, on a node", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "rules", title: "A change among 500 services on one network, on a node", run };
 
 const SERVICES: u32 = 500;
 const TASKS: u32 = 2;

@@ -13,7 +13,7 @@ use std::{
 use swarm_testkit::{Cluster, Host, Output, Request, SLEEP, bin_dir, run_with_timeout};
 use swarm_types::Timestamp;
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "start", title: "A task's start without networks and with two", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "start", title: "A task's start without networks and with two", run };
 
 /// The number of starts without networks and with two. The two kinds alternate.
 const STARTS: usize = 15;

@@ -24,7 +24,7 @@ use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "tables", title: "A task's change in the tables of 100 hollow nodes", run };
 
 const NETWORK: &str = "bench";
 const NODES: usize = 100;

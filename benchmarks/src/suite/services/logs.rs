@@ -14,7 +14,7 @@ use std::{
 };
 use swarm_testkit::{BUSYBOX, Cluster, Request, Response, bin_dir, docker_client, until};
 
-pub(super) const BENCHMARK: Benchmark =
+pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "logs", title: "`service logs` of 100 tasks with 10,000 lines each, whole process", run };
 
 const TASKS: usize = 100;

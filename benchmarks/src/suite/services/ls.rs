@@ -11,7 +11,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, bin_dir, docker_client};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 21;

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 use swarm_testkit::{BUSYBOX, Cluster, Request, Response};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "drain", title: "Drain of a node with 10 of 20 tasks", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "drain", title: "Drain of a node with 10 of 20 tasks", run };
 
 const REPLICAS: usize = 20;
 /// The target, as a multiple of Docker's time.

@@ -12,7 +12,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, SLEEP, bin_dir, docker_client};
 
-pub(super) const BENCHMARK: Benchmark =
+pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "stack", title: "`stack deploy` of 50 services without tasks, whole process", run };
 
 const SERVICES: usize = 50;

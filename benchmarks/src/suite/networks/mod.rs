@@ -1,0 +1,6 @@
+//! The benchmarks of cluster networks.
+
+pub(super) mod network;
+pub(super) mod rules;
+pub(super) mod start;
+pub(super) mod tables;

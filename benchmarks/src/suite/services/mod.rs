@@ -1,0 +1,8 @@
+//! The benchmarks of commands on services and stacks.
+
+pub(super) mod create;
+pub(super) mod drain;
+pub(super) mod logs;
+pub(super) mod ls;
+pub(super) mod stack;
+pub(super) mod update;
