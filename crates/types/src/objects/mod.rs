@@ -1,0 +1,13 @@
+//! Defines the objects of the Engine API and their parts.
+
+pub mod container;
+pub(crate) mod metadata;
+pub mod mount;
+pub mod network;
+pub mod node;
+pub mod payload;
+pub mod service;
+pub mod swarm;
+pub mod task;
+pub mod task_spec;
+pub(crate) mod tunnel;

@@ -1,0 +1,7 @@
+//! Defines the responses that are not stored objects.
+
+pub mod backup;
+pub mod diagnosis;
+pub mod distribution;
+pub(crate) mod finding;
+pub mod network_inspection;
