@@ -1,5 +1,8 @@
 //! Creates and loads the root CA, and signs node certificates with it.
 
+pub(crate) mod cross_signing;
+pub(crate) mod external;
+
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -28,29 +28,25 @@ mod x509;
 
 mod ca;
 mod credentials;
-mod cross_signing;
-mod external_ca;
-mod key_wrapping;
 mod store;
 
 mod authorization;
-mod live_identity;
 mod tls;
 
 pub use authorization::{Peer, Permission, PermissionDenied, RoleInState, permits};
 pub use base36::{id25, is_id25};
+pub use ca::cross_signing::{CrossSignError, check_successor};
+pub use ca::external::{IssuedCertError, check_issued};
 pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, csr_key_digest, node_validity};
 pub use clock::ClockFault;
 pub use credentials::{Credentials, CredentialsError};
-pub use cross_signing::{CrossSignError, check_successor};
 pub use crypto::{RandomError, random_bytes};
-pub use external_ca::{IssuedCertError, check_issued};
 pub use identity::{IdentityError, NODE_BACKDATE, NodeIdentity, NodeSubject, ROOT_NAME, Role, StateIndex, node_names, peer_identity};
 pub use key::{KeyError, NodeKey};
-pub use key_wrapping::WrappingKey;
-pub use live_identity::LiveIdentity;
 pub use roots::{ChainError, DigestMismatch, RootBundle, RootDigest, RootsError, TlsInfo};
+pub use store::key_wrapping::WrappingKey;
 pub use store::{CertStore, StoreError, StoredIdentity};
+pub use tls::live_identity::LiveIdentity;
 pub use tls::{ca_server_name, client_config, client_config_ca, client_config_external_ca, client_config_unverified};
 pub use tls::{manager_server_name, server_config};
 pub use token::{InvalidJoinToken, JoinToken};

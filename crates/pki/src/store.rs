@@ -1,5 +1,7 @@
 //! Stores a node's certificates and key on disk, safely across crashes.
 
+pub(crate) mod key_wrapping;
+
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -9,7 +11,6 @@ use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, CredentialsError};
 use crate::key::{KeyError, NodeKey};
-use crate::key_wrapping;
 use crate::roots::{RootBundle, RootsError};
 
 mod wrapping_keys;

@@ -3,6 +3,8 @@
 //! They support TLS 1.2 and 1.3 with ring, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
 //! certificate past expiry and past a role change.
 
+pub(crate) mod live_identity;
+
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,8 +16,8 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::crypto::provider;
 use crate::identity::{ROOT_NAME, Role};
-use crate::live_identity::LiveIdentity;
 use crate::roots::{ClientAuth, RootBundle};
+use crate::tls::live_identity::LiveIdentity;
 use crate::verifier::NotBeforeIgnoringVerifier;
 
 /// The ALPN protocols of the server, preferred first.

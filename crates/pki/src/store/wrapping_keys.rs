@@ -3,7 +3,7 @@
 use super::{CertStore, KEY, SECRET_MODE, STAGED, StoreError, io_error, read};
 use crate::credentials::Credentials;
 use crate::identity::Role;
-use crate::key_wrapping::{self, KeyRing, WrappingKey};
+use crate::store::key_wrapping::{self, KeyRing, WrappingKey};
 use crate::tmpfs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;

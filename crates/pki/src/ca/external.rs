@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use rustls_pki_types::CertificateDer;
 
+use crate::ca::cross_signing::to_distinguished_name;
 use crate::ca::{RootCa, SignError, verified_csr_key};
-use crate::cross_signing::to_distinguished_name;
 use crate::identity::{IdentityError, NodeSubject, node_names, peer_identity};
 use crate::key::into_zeroizing;
 use crate::roots::{ChainError, RootBundle};
