@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 
 use crate::dataplane::{Dataplane, MESH};
 use crate::desired::{DesiredState, Family, Network};
-use crate::entry_text::{ADDRESSES, DeviceContext, Mac, format_entry, kind};
+use crate::devices::entry_text::{ADDRESSES, DeviceContext, Mac, format_entry, kind};
+use crate::devices::kernel::{Kernel, Link, Vxlan};
+use crate::devices::netns::Netns;
+use crate::devices::routes::{Devices, Entries, observe_entries};
+use crate::devices::vxlan::Device;
 use crate::error::{Error, chain};
-use crate::kernel::{Kernel, Link, Vxlan};
 use crate::names::VXLAN;
-use crate::netns::Netns;
-use crate::routes::{Devices, Entries, observe_entries};
-use crate::rules::TABLE;
-use crate::table_loader::LoadedTable;
-use crate::vxlan::Device;
-use crate::{desired_entries, firewall, nf_tables, nft};
+use crate::netfilter::load_balancer::TABLE;
+use crate::netfilter::table_loader::LoadedTable;
+use crate::{
+    devices::desired_entries,
+    netfilter::{firewall, nf_tables, nft},
+};
 
 const DEVICES: &str = "devices";
 const RULES: &str = "nftables";

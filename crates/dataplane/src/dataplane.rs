@@ -5,21 +5,24 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::desired::{DesiredState, Family, Mesh, Network};
+use crate::devices::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
+use crate::devices::mesh;
+use crate::devices::netns::Netns;
+use crate::devices::routes::{Devices, ensure_entries};
+use crate::devices::vxlan::Device;
 use crate::error::{Error, chain};
-use crate::isolation::Isolation;
-use crate::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
-use crate::mesh;
 use crate::names::{Prefix, TUNNEL, VXLAN};
-use crate::netns::Netns;
+use crate::netfilter::isolation::Isolation;
+use crate::netfilter::load_balancer::{mesh_table, network_table};
+use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::port_reservation::{OpenPorts, PortReservations};
 use crate::report::Report;
-use crate::routes::{Devices, ensure_entries};
-use crate::rules::{mesh_table, network_table};
-use crate::table_loader::{LoadedTable, load};
 use crate::tunnel::{Tunnel, UserspaceTunnel};
-use crate::vxlan::Device;
 use crate::watch::KernelWatch;
-use crate::{conntrack, desired_entries, firewall, nft, veth};
+use crate::{
+    devices::{desired_entries, veth},
+    netfilter::{conntrack, firewall, nft},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PassScope {

@@ -6,11 +6,11 @@ use nix::sched::{CloneFlags, unshare};
 use rtnetlink::LinkVxlan;
 
 use crate::desired::Family;
+use crate::devices::kernel::Kernel;
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::kernel::Kernel;
 use crate::names::VXLAN;
-use crate::netns::Netns;
-use crate::{conntrack, nft};
+use crate::netfilter::{conntrack, nft};
 
 /// Uses the expressions of the load balancers, which are separate kernel modules.
 const SAMPLE_RULES: &str = "add table ip sample

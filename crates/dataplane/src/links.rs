@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use crate::dataplane::Dataplane;
+use crate::devices::kernel::{Kernel, has_ipv6};
+use crate::devices::netns::{Netns, is_pinned};
+use crate::devices::routes::task_links;
+use crate::devices::veth::{self, ContainerInterface, TaskAddresses};
 use crate::error::Error;
-use crate::kernel::{Kernel, has_ipv6};
 use crate::names::task_mac;
-use crate::netns::{Netns, is_pinned};
-use crate::routes::task_links;
-use crate::veth::{self, ContainerInterface, TaskAddresses};
 
 impl Dataplane {
     /// Creates a task's veth pair and returns the name of the container's end, which is in the host namespace. `endpoint` distinguishes the

@@ -17,9 +17,9 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn
 use serde::{Deserialize, Serialize};
 
 use crate::desired::{Family, Mesh, Protocol};
+use crate::devices::routes::unspecified;
 use crate::names::Prefix;
 use crate::report::Report;
-use crate::routes::unspecified;
 
 type PortKey = (Family, Protocol, u16);
 

@@ -19,11 +19,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::desired::Family;
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::firewall::DOCKER_USER;
 use crate::names::{Prefix, UPLINK, VXLAN, node_hop, node_mac};
+use crate::netfilter::firewall::DOCKER_USER;
 use crate::netlink::{messages, octets};
-use crate::netns::Netns;
 
 /// The rtnetlink groups for links, neighbours, and IPv4 and IPv6 addresses, routes and rules (linux/rtnetlink.h).
 const ROUTE_GROUPS: [u32; 8] = [1, 3, 5, 7, 8, 9, 11, 19];

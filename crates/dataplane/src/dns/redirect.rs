@@ -12,9 +12,9 @@ use tokio::net::{TcpSocket, UdpSocket};
 use super::answer::Transport;
 use super::upstream::{read_message, write_message};
 use crate::desired::Family;
+use crate::devices::netns::{Netns, is_pinned};
 use crate::error::Error;
-use crate::netns::{Netns, is_pinned};
-use crate::nft;
+use crate::netfilter::nft;
 
 /// The address of the resolver that dockerd embeds in a container.
 pub const EMBEDDED_RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));

@@ -20,8 +20,8 @@ use super::redirect::{EMBEDDED_RESOLVER, LISTEN_ADDRESS, Redirect, load_rules, o
 use super::resolv_conf::ResolvConf;
 use super::upstream::{Upstream, read_message, write_message};
 use super::zone::{Client, Forward, Tables};
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::netns::Netns;
 
 const PORT: u16 = 53;
 /// Concurrent forwarded queries, per client and in total. Each uses one of at least 1024 file descriptors. Excess queries fail.

@@ -18,10 +18,10 @@ use rtnetlink::LinkWireguard;
 
 use super::identity::TunnelIdentity;
 use crate::desired::TunnelPeer;
+use crate::devices::kernel::Kernel;
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::kernel::Kernel;
 use crate::names::{TUNNEL, tunnel_address};
-use crate::netns::Netns;
 
 /// A netlink attribute holds at most 64 KiB.
 const PEERS_PER_MESSAGE: usize = 256;

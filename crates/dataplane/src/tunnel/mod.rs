@@ -22,10 +22,10 @@ pub use userspace::{UserspaceTunnel, run_userspace_tunnel};
 use std::net::IpAddr;
 
 use crate::desired::{DesiredState, TunnelConfig};
+use crate::devices::kernel::{Kernel, ensure_settings};
+use crate::devices::netns::Netns;
 use crate::error::{Error, chain};
-use crate::kernel::{Kernel, ensure_settings};
 use crate::names::{Prefix, TUNNEL, TUNNEL_BITS, VXLAN, tunnel_address};
-use crate::netns::Netns;
 use crate::report::Report;
 use identity::TunnelIdentity;
 use in_kernel::KernelTunnel;
@@ -160,7 +160,7 @@ fn remove_stale_devices(prefix: Prefix, host: &Netns) -> Result<(), Error> {
     Ok(())
 }
 
-fn uses_tunnel(link: &crate::kernel::Link) -> bool {
+fn uses_tunnel(link: &crate::devices::kernel::Link) -> bool {
     let local = link.vxlan.and_then(|vxlan| vxlan.local);
     local.is_some_and(|local| matches!(local, IpAddr::V4(local) if local.is_link_local()))
 }

@@ -25,9 +25,9 @@ use zeroize::Zeroizing;
 use super::forwarder::Forwarder;
 use super::{identity::TunnelIdentity, key::PrivateKey, tun};
 use crate::desired::TunnelPeer;
+use crate::devices::netns::Netns;
 use crate::error::{Error, chain};
 use crate::names::{TUNNEL, tunnel_address};
-use crate::netns::Netns;
 
 /// The size of the UDP socket's send and receive buffers.
 const SOCKET_BYTES: usize = 4 << 20;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::desired::Protocol;
 use crate::error::Error;
 use crate::names::Prefix;
-use crate::nf_tables;
-use crate::rules::Frontend;
+use crate::netfilter::load_balancer::Frontend;
+use crate::netfilter::nf_tables;
 
 /// A counter survives changes of its port's backends. It restarts when the table is reloaded, and disappears with the last backend.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::desired::Family;
-use crate::kernel::Link;
-use crate::routes::{Key, MAIN, Value};
+use crate::devices::kernel::Link;
+use crate::devices::routes::{Key, MAIN, Value};
 
 pub(crate) const ADDRESSES: &str = "addresses";
 

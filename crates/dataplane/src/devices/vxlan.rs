@@ -9,10 +9,10 @@ use netlink_packet_route::link::LinkAttribute;
 use rtnetlink::LinkVxlan;
 
 use crate::desired::{DesiredState, Network};
+use crate::devices::kernel::{Kernel, Link, Vxlan};
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::kernel::{Kernel, Link, Vxlan};
 use crate::names::{MESH_GROUP, Prefix, VXLAN, VXLAN_GROUP, mesh_mac, node_mac, tunnel_address};
-use crate::netns::Netns;
 use crate::report::Report;
 
 /// The VNI of the mesh devices. It is never allocated to a network.

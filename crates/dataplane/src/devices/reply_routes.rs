@@ -8,9 +8,9 @@ use netlink_packet_route::rule::RuleAction;
 use nix::libc;
 use rtnetlink::RouteMessageBuilder;
 
+use crate::devices::kernel::{Kernel, ignore};
+use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::kernel::{Kernel, ignore};
-use crate::netns::Netns;
 
 /// The number of the routing table, and the priority of its rule. The rule of the main table has 32766.
 const TABLE: u32 = 2377;

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 use nix::libc;
 
+use crate::devices::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6, ignore};
+use crate::devices::netns::Netns;
+use crate::devices::routes::{Key, MAIN, Value, match_any, route};
 use crate::error::Error;
-use crate::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6, ignore};
 use crate::names::{ROUTER_MAC, task_link};
-use crate::netns::Netns;
 use crate::report::Report;
-use crate::routes::{Key, MAIN, Value, match_any, route};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskAddresses {

@@ -5,11 +5,11 @@ use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort};
-use crate::firewall::FILTERED_MARK;
-use crate::fwmark_rules::NODE_MARKS;
+use crate::devices::fwmark_rules::NODE_MARKS;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks};
+use crate::netfilter::firewall::FILTERED_MARK;
+use crate::netfilter::nf_tables::{LoadBalancer, Transaction};
 use crate::netlink::octets;
-use crate::nf_tables::{LoadBalancer, Transaction};
 use crate::port_reservation::OpenPorts;
 
 /// The name of the table in a network's namespace.

@@ -4,9 +4,9 @@ use std::net::UdpSocket;
 
 use crate::desired::Protocol;
 use crate::error::Error;
+use crate::netfilter::load_balancer::{Frontend, Table};
+use crate::netfilter::{conntrack, nf_tables, nft};
 use crate::report::Report;
-use crate::rules::{Frontend, Table};
-use crate::{conntrack, nf_tables, nft};
 
 #[derive(Debug)]
 pub(crate) struct LoadedTable {

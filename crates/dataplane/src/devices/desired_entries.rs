@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::desired::{DesiredState, Family, Network};
-use crate::fwmark_rules::{NODE_MARKS, rules_of};
-use crate::kernel::Link;
+use crate::devices::fwmark_rules::{NODE_MARKS, rules_of};
+use crate::devices::kernel::Link;
+use crate::devices::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
+use crate::devices::vxlan::MESH_VNI;
 use crate::names::{UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, tunnel_address};
-use crate::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
-use crate::vxlan::MESH_VNI;
 
 /// Returns the entries of a network's namespace. `uplinks` has the host's uplink addresses, for the ingress network only.
 pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {

@@ -14,13 +14,13 @@ use futures_util::TryStreamExt as _;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 
 use crate::desired::{DesiredState, Family};
+use crate::devices::kernel::{Kernel, has_ipv6};
 use crate::error::Error;
-use crate::kernel::{Kernel, has_ipv6};
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
-use crate::nft;
+use crate::netfilter::load_balancer::{Table, block};
+use crate::netfilter::nft;
+use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::report::Report;
-use crate::rules::{Table, block};
-use crate::table_loader::{LoadedTable, load};
 
 /// The engine's default names for bridges, as nftables patterns.
 const ENGINE_BRIDGES: [&str; 3] = ["docker0", "docker_gwbridge", "br-*"];

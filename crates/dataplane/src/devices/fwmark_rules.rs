@@ -9,7 +9,7 @@ use netlink_packet_route::AddressFamily;
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use crate::desired::Family;
-use crate::routes::MAIN;
+use crate::devices::routes::MAIN;
 
 /// A node's mark and routing table number are this base plus its index.
 pub(crate) const NODE_MARKS: u32 = 0x1_0000;

@@ -12,10 +12,10 @@ use nix::libc;
 use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 
 use crate::desired::Family;
-use crate::entry_text::{DeviceContext, describe_entry};
+use crate::devices::entry_text::{DeviceContext, describe_entry};
+use crate::devices::fwmark_rules::MarkRule;
+use crate::devices::kernel::{Kernel, Link, ignore};
 use crate::error::Error;
-use crate::fwmark_rules::MarkRule;
-use crate::kernel::{Kernel, Link, ignore};
 use crate::names::{UPLINK, VXLAN, task_of};
 use crate::report::Report;
 

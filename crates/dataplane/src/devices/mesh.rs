@@ -17,14 +17,14 @@ use std::path::Path;
 use netlink_packet_route::route::RouteType;
 
 use crate::desired::{DesiredState, Family, Network};
-use crate::desired_entries;
+use crate::devices::desired_entries;
+use crate::devices::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
+use crate::devices::netns::Netns;
+use crate::devices::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
 use crate::error::Error;
-use crate::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
 use crate::names::{HOST_UPLINK_GROUP, Prefix, UPLINK, UPLINK_GROUP, uplink_bits};
-use crate::netns::Netns;
+use crate::netfilter::{firewall, nft};
 use crate::report::Report;
-use crate::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
-use crate::{firewall, nft};
 
 /// The kernel's `local` routing table.
 const LOCAL: u32 = 255;

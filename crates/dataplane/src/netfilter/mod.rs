@@ -1,0 +1,10 @@
+//! Manages nftables, iptables and conntrack: load balancing, isolation and the rules for the host's firewall.
+
+pub(crate) mod conntrack;
+pub(crate) mod firewall;
+pub(crate) mod isolation;
+pub(crate) mod load_balancer;
+pub(crate) mod nf_tables;
+pub(crate) mod nft;
+pub(crate) mod port_counters;
+pub(crate) mod table_loader;
