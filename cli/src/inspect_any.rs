@@ -3,9 +3,9 @@
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::inspect::{InspectFormat, InspectOutput};
-use crate::list::INSPECT_FORMAT_HELP;
 use crate::query::escape;
+use crate::render::inspect::{InspectFormat, InspectOutput};
+use crate::render::list::INSPECT_FORMAT_HELP;
 use crate::suggestion::did_you_mean;
 use swarm_template::ObjectKind;
 

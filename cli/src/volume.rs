@@ -3,11 +3,11 @@
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::inspect::{InspectFormat, InspectOutput};
-use crate::list::{INSPECT_FORMAT_HELP, ListFlags, print_rows};
 use crate::output::{print_line, warn};
 use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
 use crate::query::{Filters, escape};
+use crate::render::inspect::{InspectFormat, InspectOutput};
+use crate::render::list::{INSPECT_FORMAT_HELP, ListFlags, print_rows};
 use crate::service::flags::parse;
 use serde::Deserialize;
 use std::collections::BTreeMap;

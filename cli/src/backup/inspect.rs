@@ -4,8 +4,8 @@ use super::file::verify_file;
 use super::keys::DecryptionFlags;
 use crate::command_line::Invocation;
 use crate::error::CliResult;
-use crate::inspect::InspectFormat;
 use crate::output::print_line;
+use crate::render::inspect::InspectFormat;
 use swarm_template::{MissingKey, json};
 use swarm_types::backup::BackupHeader;
 

@@ -3,9 +3,9 @@
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::CliResult;
-use crate::list::{choose_format, print_rows};
 use crate::output::{print, print_line};
 use crate::query::escape;
+use crate::render::list::{choose_format, print_rows};
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{NetworkDiagnosis, NodeDiagnosis};
 

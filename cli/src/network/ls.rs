@@ -3,8 +3,8 @@
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
-use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
+use crate::render::list::{ListFlags, print_rows};
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::Network;
 

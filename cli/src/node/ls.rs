@@ -2,9 +2,9 @@
 
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::list::{ListFlags, capitalized, print_rows};
 use crate::output::warn;
 use crate::query::Filters;
+use crate::render::list::{ListFlags, capitalized, print_rows};
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{Node, NodeState, SwarmInfo, TlsInfo};
 

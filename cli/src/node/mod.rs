@@ -9,11 +9,11 @@ mod update;
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::inspect::{InspectFlags, InspectFormat, InspectOutput};
-use crate::list::ListFlags;
 use crate::output::{print, print_line};
 use crate::query::{Filters, escape};
-use crate::task_table::{TaskFlags, print_tasks};
+use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
+use crate::render::list::ListFlags;
+use crate::render::task_table::{TaskFlags, print_tasks};
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};
 

@@ -1,6 +1,6 @@
 //! Renders `node inspect --pretty`.
 
-use crate::list::{capitalized, go_time};
+use crate::render::list::{capitalized, go_time};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use swarm_types::{Node, TlsInfo};

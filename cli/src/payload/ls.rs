@@ -3,8 +3,8 @@
 use super::PayloadKind;
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::list::{ListFlags, ago, print_rows};
 use crate::query::Filters;
+use crate::render::list::{ListFlags, ago, print_rows};
 use std::time::SystemTime;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{Config, Secret, Timestamp};

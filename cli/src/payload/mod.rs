@@ -7,11 +7,11 @@ mod pretty;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
-use crate::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::lenient_json;
-use crate::list::ListFlags;
 use crate::output::{print, print_line};
 use crate::query::escape;
+use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
+use crate::render::list::ListFlags;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use swarm_template::ObjectKind;
 

@@ -1,6 +1,6 @@
 //! Renders `secret inspect --pretty` and `config inspect --pretty`.
 
-use crate::list::go_time;
+use crate::render::list::go_time;
 use std::fmt::Write as _;
 use swarm_types::{Config, Labels, Secret};
 

@@ -3,10 +3,10 @@
 use super::pretty;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::lenient_json;
 use crate::output::print;
 use crate::query::escape;
+use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use swarm_template::ObjectKind;
 use swarm_types::{Network, Service, Timestamp};
 

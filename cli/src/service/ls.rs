@@ -2,9 +2,9 @@
 
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::image;
-use crate::list::{ListFlags, print_rows};
 use crate::query::Filters;
+use crate::render::image;
+use crate::render::list::{ListFlags, print_rows};
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{PortConfig, PortProtocol, PublishMode, Service};
 

@@ -25,11 +25,11 @@ pub(crate) mod update;
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::inspect::InspectFlags;
-use crate::list::ListFlags;
 use crate::output::print_line;
 use crate::query::escape;
-use crate::task_table::TaskFlags;
+use crate::render::inspect::InspectFlags;
+use crate::render::list::ListFlags;
+use crate::render::task_table::TaskFlags;
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 
 #[derive(clap::Subcommand, Debug)]

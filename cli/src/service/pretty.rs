@@ -1,6 +1,6 @@
 //! Renders `service inspect --pretty`.
 
-use crate::list::ago;
+use crate::render::list::ago;
 use crate::wording::reword_update_message;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -4,7 +4,7 @@ use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::node;
 use crate::query::Filters;
-use crate::task_table::{TaskFlags, print_tasks};
+use crate::render::task_table::{TaskFlags, print_tasks};
 use swarm_types::{Service, Task};
 
 /// Unknown services are reported after the table.

@@ -2,8 +2,8 @@
 
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::list::{choose_format, print_rows};
 use crate::query::Filters;
+use crate::render::list::{choose_format, print_rows};
 use std::collections::BTreeMap;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_template::{Formats, Header, Row, natural};

@@ -10,8 +10,8 @@ use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, warn};
 use crate::query::Filters;
+use crate::render::task_table::{TaskFlags, print_tasks};
 use crate::service;
-use crate::task_table::{TaskFlags, print_tasks};
 use files::FileFlags;
 use swarm_compose::{LoadOptions, NAMESPACE_LABEL};
 use swarm_types::Task;
@@ -74,7 +74,7 @@ pub(crate) struct DeployArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
-    #[arg(long, value_name = "string", help = crate::list::FORMAT_HELP)]
+    #[arg(long, value_name = "string", help = crate::render::list::FORMAT_HELP)]
     format: Option<String>,
     #[arg(hide = true)]
     args: Vec<String>,
@@ -100,7 +100,7 @@ pub(crate) struct RmArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct ServicesArgs {
     #[command(flatten)]
-    list: crate::list::ListFlags,
+    list: crate::render::list::ListFlags,
     #[arg(hide = true)]
     stacks: Vec<String>,
 }
@@ -167,7 +167,7 @@ async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
     print_tasks(flags, tasks, cli).await
 }
 
-async fn services(flags: &crate::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
+async fn services(flags: &crate::render::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
     let services = service::ls::fetch_services(flags, &with_stack_filter(Filters::parse(&flags.filter), stack), cli).await?;
     if services.is_empty() {
         warn(&nothing_found(stack));

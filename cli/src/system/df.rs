@@ -3,7 +3,7 @@
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
-use crate::list::{FORMAT_HELP, choose_format, print_rows};
+use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use serde_json::Value;
 use swarm_template::{Formats, Header, Row, human::decimal_bytes};
 

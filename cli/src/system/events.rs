@@ -17,7 +17,7 @@ pub(crate) struct EventsArgs {
     /// Filter output based on conditions provided
     #[arg(short = 'f', long, value_name = "filter", value_parser = crate::query::check_filter)]
     filter: Vec<String>,
-    #[arg(long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
+    #[arg(long, value_name = "string", help = crate::render::list::INSPECT_FORMAT_HELP)]
     format: Option<String>,
     /// Show all events created since timestamp
     #[arg(long, value_name = "string")]

@@ -48,7 +48,7 @@ pub(crate) struct DialStdioArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct FormatArgs {
-    #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
+    #[arg(short = 'f', long, value_name = "string", help = crate::render::list::INSPECT_FORMAT_HELP)]
     format: Option<String>,
     #[arg(hide = true)]
     args: Vec<String>,

@@ -2,9 +2,9 @@
 
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::image;
-use crate::list::{ago, capitalized, choose_format, print_rows};
 use crate::query::escape;
+use crate::render::image;
+use crate::render::list::{ago, capitalized, choose_format, print_rows};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
 use swarm_types::{Node, Service, Task, Timestamp};

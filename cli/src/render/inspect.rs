@@ -6,7 +6,7 @@ use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct InspectFlags {
-    #[arg(short = 'f', long, value_name = "string", help = crate::list::INSPECT_FORMAT_HELP)]
+    #[arg(short = 'f', long, value_name = "string", help = crate::render::list::INSPECT_FORMAT_HELP)]
     pub(crate) format: Option<String>,
     /// Print the information in a human friendly format
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::command_line::values::boolean)]

@@ -1,0 +1,6 @@
+//! Renders objects for the `ls`, `ps` and `inspect` commands.
+
+pub(crate) mod image;
+pub(crate) mod inspect;
+pub(crate) mod list;
+pub(crate) mod task_table;
