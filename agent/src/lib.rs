@@ -10,11 +10,12 @@ pub mod config;
 pub mod membership;
 
 mod backend;
-mod manager_dialer;
 pub mod manager_dir;
-mod node_stream;
+mod paths;
 mod socket_file;
+mod streams;
 mod task_labels;
+mod usage;
 mod watch_ext;
 
 pub use backend::{Endpoint, InvalidEndpoint};
@@ -29,8 +30,11 @@ mod logs;
 mod metrics;
 pub mod network;
 pub mod session;
-mod stream_calls;
 pub mod supervisor;
 pub mod worker;
+
+mod host_context;
+mod member;
+mod node;
 
 pub mod daemon;

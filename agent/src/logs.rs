@@ -8,7 +8,7 @@
 use crate::{
     error_chain::chain,
     executor::{ContainerId, Executor, ExecutorError},
-    manager_dialer::{ManagerDialer, chunk_body},
+    streams::manager_dialer::{ManagerDialer, chunk_body},
     worker::WorkerHandle,
 };
 use bytes::Bytes;

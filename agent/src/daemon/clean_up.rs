@@ -1,8 +1,7 @@
 //! Removes what a stopped agent has left running on the host, before its programs are removed.
 
-use super::{
-    DaemonError, Paths, StateLock, logging, member::stop_orphaned_manager, prepare_containers, systemd::InheritedSockets, with_runtime,
-};
+use super::{DaemonError, Paths, StateLock, logging, prepare_containers, systemd::InheritedSockets, with_runtime};
+use crate::member::stop_orphaned_manager;
 use crate::{
     chain,
     config::Config,

@@ -2,17 +2,13 @@
 
 mod clean_up;
 mod description;
-mod host;
 mod lock;
 mod logging;
-mod member;
-mod node;
-mod paths;
 mod systemd;
 
+pub use crate::node::NodeStartError;
 pub use clean_up::clean_up;
 pub use lock::LockError;
-pub use node::NodeStartError;
 
 use crate::{
     Endpoint, chain,
@@ -20,16 +16,16 @@ use crate::{
     doctor::Doctor,
     executor::DockerExecutor,
     gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, listen::serve_node_streams, server_tls},
+    host_context::HostContext,
     images::Images,
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
+    node::Node,
+    paths::Paths,
 };
 use description::DescriptionLoop;
 use futures_util::{FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
-use host::HostContext;
 use lock::StateLock;
-use node::Node;
-use paths::Paths;
 use std::{
     fs, io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _},

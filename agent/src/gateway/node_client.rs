@@ -4,8 +4,10 @@ use super::status::ApiError;
 use crate::{
     backend::{self, BackendError, BufferedResponse, ByteStream, Endpoint},
     chain,
-    manager_dialer::chunk_body,
-    node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+    streams::{
+        manager_dialer::chunk_body,
+        node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+    },
 };
 use futures_util::TryStreamExt as _;
 use http::{Request, StatusCode, header};

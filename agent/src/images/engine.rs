@@ -146,7 +146,7 @@ impl ImageEngine {
     pub(super) async fn load(&self, archive_rx: mpsc::Receiver<Bytes>) -> Result<(), ImageError> {
         let request =
             Request::post("/images/load?quiet=1").header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/x-tar");
-        let request = request.body(crate::manager_dialer::chunk_body(archive_rx)).expect("the parts are valid");
+        let request = request.body(crate::streams::manager_dialer::chunk_body(archive_rx)).expect("the parts are valid");
         let load = async { backend::collect(&self.0, backend::send(&self.0, request).await?, RESPONSE_BYTES_MAX).await };
         let progress = body_of(timeout(ARCHIVE_TIMEOUT, load).await.map_err(|_| self.timed_out())??)?;
         let failure = serde_json::Deserializer::from_slice(&progress).into_iter::<Value>().map_while(Result::ok).find_map(|line| {

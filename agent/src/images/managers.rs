@@ -2,8 +2,8 @@
 
 use super::ImageError;
 use crate::{
-    manager_dialer::{ManagerDialer, chunk_body},
     session::SessionState,
+    streams::manager_dialer::{ManagerDialer, chunk_body},
 };
 use bytes::{Buf as _, Bytes};
 use http::Method;

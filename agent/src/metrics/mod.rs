@@ -5,7 +5,6 @@
 //! - No label has the id of a task or a container, so a restart creates no series.
 //! - A source that cannot be read is logged and counted. The scrape returns all other metrics.
 
-mod cgroup;
 mod server;
 mod tasks;
 

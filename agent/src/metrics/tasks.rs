@@ -3,7 +3,7 @@
 //! During a start-first update a slot has two containers. Its gauges are then their sum. Its counters are their maximum, because Prometheus
 //! would count the whole remainder of a sum again when the old container exits.
 
-use super::cgroup::{ContainerUsage, ReadError, UsageReader};
+use crate::usage::{ContainerUsage, ReadError, UsageReader};
 use crate::{executor::Health, worker::RunningTask};
 use std::collections::BTreeMap;
 use swarm_metrics::{Exposition, LabelSet};

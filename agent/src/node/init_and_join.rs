@@ -6,18 +6,16 @@ use super::{
 };
 use crate::{
     chain,
-    daemon::{
-        host::HostContext,
-        member::{Member, RunningManager, manager_command},
-        paths::wipe,
-    },
+    host_context::HostContext,
     identity::{
         bootstrap, host_name,
         interfaces::interfaces,
         record::{NodeRecord, Phase, RecordFile},
         request::{InitPlan, JoinPlan, plan_init, plan_join},
     },
+    member::{Member, RunningManager, manager_command},
     membership::{InitError, JoinError},
+    paths::wipe,
     supervisor::{StartMode, StopMode},
 };
 use std::{

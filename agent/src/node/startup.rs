@@ -3,16 +3,14 @@
 use super::{leave::remove_task_files, locked::LockedMember, node_loop::State};
 use crate::{
     chain,
-    daemon::{
-        host::HostContext,
-        member::{Member, stop_orphaned_manager},
-        paths::wipe,
-    },
+    host_context::HostContext,
     identity::{
         manager_requests,
         record::{NodeRecord, RecordError, RecordFile, StoredMembership, recover_membership},
         role_of,
     },
+    member::{Member, stop_orphaned_manager},
+    paths::wipe,
     supervisor, worker,
 };
 use std::{sync::Arc, time::Duration};

@@ -11,7 +11,7 @@ mod session_runner;
 pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_orphaned_manager};
 pub(crate) use session_runner::open_worker;
 
-use super::host::HostContext;
+use crate::host_context::HostContext;
 use crate::{
     chain,
     executor::NodeContext,

@@ -2,7 +2,7 @@
 
 use super::paths::Paths;
 use crate::{
-    config::Config, doctor::Doctor, executor::Executor, images::Images, metrics::Metrics, network::Networks, stream_calls::StreamSender,
+    config::Config, doctor::Doctor, executor::Executor, images::Images, metrics::Metrics, network::Networks, streams::calls::StreamSender,
 };
 use std::sync::Arc;
 use swarm_types::NodeDescription;

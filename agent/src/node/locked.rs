@@ -5,11 +5,9 @@
 
 use crate::{
     chain,
-    daemon::{
-        host::HostContext,
-        member::{RunningManager, host_of, start_manager},
-    },
+    host_context::HostContext,
     identity::{interfaces::interfaces, record::NodeRecord, relocation},
+    member::{RunningManager, host_of, start_manager},
     membership::{ManagerView, NodeView},
     supervisor::{ManagerState, StopMode},
 };

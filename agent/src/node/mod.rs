@@ -11,7 +11,8 @@ mod startup;
 
 pub use startup::NodeStartError;
 
-use super::{host::HostContext, paths::Paths};
+use super::paths::Paths;
+use crate::host_context::HostContext;
 use crate::{
     membership::{InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView, UnlockError},
     supervisor,

@@ -2,11 +2,9 @@
 
 use super::locked::LockedMember;
 use crate::{
-    daemon::{
-        host::HostContext,
-        member::{LoopExit, Member, RunningManager},
-    },
+    host_context::HostContext,
     identity::record::NodeRecord,
+    member::{LoopExit, Member, RunningManager},
     membership::{InitError, JoinError, LeaveError, ManagerView, NodeView},
     supervisor::{ManagerState, StopMode},
     watch_ext::send_if_changed,

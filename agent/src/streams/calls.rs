@@ -3,8 +3,10 @@
 use crate::{
     backend::ByteStream,
     chain,
-    manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
-    node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+    streams::{
+        manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
+        node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+    },
 };
 use futures_util::StreamExt as _;
 use http::Method;

@@ -16,27 +16,27 @@ const FILE_BYTES: usize = 4096;
 
 /// A value is `None` if the kernel does not account it for the container.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct ContainerUsage {
-    pub(super) cpu_seconds: Option<f64>,
-    pub(super) throttled_seconds: Option<f64>,
+pub(crate) struct ContainerUsage {
+    pub(crate) cpu_seconds: Option<f64>,
+    pub(crate) throttled_seconds: Option<f64>,
     /// Excludes inactive file pages, as `docker stats` does.
-    pub(super) memory_bytes: Option<f64>,
-    pub(super) memory_limit_bytes: Option<f64>,
-    pub(super) threads: Option<f64>,
-    pub(super) read_bytes: Option<f64>,
-    pub(super) written_bytes: Option<f64>,
-    pub(super) received_bytes: Option<f64>,
-    pub(super) sent_bytes: Option<f64>,
+    pub(crate) memory_bytes: Option<f64>,
+    pub(crate) memory_limit_bytes: Option<f64>,
+    pub(crate) threads: Option<f64>,
+    pub(crate) read_bytes: Option<f64>,
+    pub(crate) written_bytes: Option<f64>,
+    pub(crate) received_bytes: Option<f64>,
+    pub(crate) sent_bytes: Option<f64>,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("could not read {path}")]
-pub(super) struct ReadError {
+pub(crate) struct ReadError {
     path: String,
     source: io::Error,
 }
 
-pub(super) struct UsageReader {
+pub(crate) struct UsageReader {
     /// Precedes `/proc` and `/sys`. Empty except in tests.
     root: String,
     is_v2: bool,
@@ -44,13 +44,13 @@ pub(super) struct UsageReader {
 }
 
 impl UsageReader {
-    pub(super) fn new(root: &str) -> Self {
+    pub(crate) fn new(root: &str) -> Self {
         let is_v2 = PathBuf::from(format!("{root}/sys/fs/cgroup/cgroup.controllers")).exists();
         Self { root: root.to_owned(), is_v2, host_namespace: network_namespace(&format!("{root}/proc/self")) }
     }
 
     /// Returns no values if `pid` is not in that container, which is the case after its exit and with a remote engine.
-    pub(super) fn read_usage(&self, pid: i64, container_id: &str) -> Result<ContainerUsage, ReadError> {
+    pub(crate) fn read_usage(&self, pid: i64, container_id: &str) -> Result<ContainerUsage, ReadError> {
         let process = format!("{}/proc/{pid}", self.root);
         let membership = read_if_present(format!("{process}/cgroup"))?;
         let Some(cgroup) = find_cgroup(&membership, container_id) else { return Ok(ContainerUsage::default()) };

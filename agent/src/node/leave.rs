@@ -3,9 +3,11 @@
 use super::node_loop::{NodeLoop, PendingRequest, State};
 use crate::{
     chain,
-    daemon::{host::HostContext, member::open_worker, paths::wipe},
+    host_context::HostContext,
     identity::record::{NodeRecord, Phase, RecordFile},
+    member::open_worker,
     membership::{InitError, JoinError, LeaveError, ManagerView},
+    paths::wipe,
     supervisor::{self, ManagerCounts, StopMode},
 };
 use std::time::Duration;

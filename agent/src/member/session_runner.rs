@@ -3,15 +3,14 @@
 use super::attachment_client::AttachmentClient;
 use crate::{
     chain,
-    daemon::host::HostContext,
     doctor::ManagerChecks,
+    host_context::HostContext,
     images::ManagerClient,
     logs::LogReader,
-    manager_dialer::ManagerDialer,
     metrics::MemberSources,
     network::{AttachmentApi, Networks},
     session::{EpochGuard, HintListener, Session, SessionState, TlsDialer},
-    stream_calls::serve_calls,
+    streams::{calls::serve_calls, manager_dialer::ManagerDialer},
     worker::{WorkerConfig, WorkerHandle},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};

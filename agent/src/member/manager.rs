@@ -2,11 +2,12 @@
 
 use crate::{
     config::Config,
-    daemon::{host::HostContext, paths::Paths},
+    host_context::HostContext,
     identity::{
         address::{self, Interface},
         record::{NodeRecord, Phase},
     },
+    paths::Paths,
     supervisor::{self, ManagerCommand, ManagerState, StartMode, StopMode, Supervisor, Unit},
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
