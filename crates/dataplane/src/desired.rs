@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
-use crate::tunnel::PrivateKey;
+use crate::private_key::PrivateKey;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredState {

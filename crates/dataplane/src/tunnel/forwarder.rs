@@ -20,9 +20,9 @@ use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::key::PrivateKey;
 use crate::desired::TunnelPeer;
 use crate::names::tunnel_address;
+use crate::private_key::PrivateKey;
 
 /// Bytes of the largest IP packet, and of the largest datagram.
 const PACKET_MAX: usize = 65_536;

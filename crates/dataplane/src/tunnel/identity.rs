@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::key::PrivateKey;
 use crate::desired::{DesiredState, TunnelConfig};
+use crate::private_key::PrivateKey;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TunnelIdentity {

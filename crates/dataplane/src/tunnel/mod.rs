@@ -12,11 +12,9 @@
 mod forwarder;
 mod identity;
 mod in_kernel;
-mod key;
 mod tun;
 mod userspace;
 
-pub use key::PrivateKey;
 pub use userspace::{UserspaceTunnel, run_userspace_tunnel};
 
 use std::net::IpAddr;

@@ -23,11 +23,12 @@ use socket2::{Domain, Protocol, Socket, Type};
 use zeroize::Zeroizing;
 
 use super::forwarder::Forwarder;
-use super::{identity::TunnelIdentity, key::PrivateKey, tun};
+use super::{identity::TunnelIdentity, tun};
 use crate::desired::TunnelPeer;
 use crate::devices::netns::Netns;
 use crate::error::{Error, chain};
 use crate::names::{TUNNEL, tunnel_address};
+use crate::private_key::PrivateKey;
 
 /// The size of the UDP socket's send and receive buffers.
 const SOCKET_BYTES: usize = 4 << 20;
