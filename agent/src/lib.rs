@@ -10,7 +10,7 @@ pub mod config;
 pub mod membership;
 
 mod backend;
-pub mod manager_dir;
+mod engine_error;
 mod paths;
 mod socket_file;
 mod streams;

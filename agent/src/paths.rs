@@ -1,6 +1,9 @@
 //! The layout of the state directory.
 
-use crate::{chain, identity::record::RecordFile, manager_dir::ManagerDir};
+use crate::{
+    chain,
+    identity::{manager_dir::ManagerDir, record::RecordFile},
+};
 use std::{
     fs, io,
     path::{Path, PathBuf},

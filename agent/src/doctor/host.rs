@@ -4,8 +4,7 @@ use crate::{
     backend::{self, BackendError, Endpoint},
     chain,
     executor::Executor,
-    identity::{address::system_address, interfaces::interfaces},
-    manager_dir::ManagerDir,
+    identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
     supervisor,
 };
 use http::Method;

@@ -13,24 +13,18 @@ pub mod fake;
 pub mod files;
 mod pull_failure;
 
+pub use crate::engine_error::{ExecutorError, ExecutorFuture};
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
 pub use docker::DockerExecutor;
 pub use files::{FilesError, TaskFile, task_files};
 pub use pull_failure::PullFailure;
 
 use bytes::Bytes;
-use futures_util::{
-    StreamExt as _,
-    future::{BoxFuture, join_all},
-    stream::BoxStream,
-};
+use futures_util::{StreamExt as _, future::join_all, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
 use swarm_protocol::LogOptions;
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
-
-/// Dropping the future does not cancel a request that the engine has received.
-pub type ExecutorFuture<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
 
 /// The stream ends after an error.
 pub type LogChunks = BoxStream<'static, Result<Bytes, ExecutorError>>;
@@ -124,42 +118,6 @@ pub(crate) async fn stop_and_remove(executor: &dyn Executor, container: &ListedC
 /// Handles all containers concurrently, and returns the first failure.
 pub(crate) async fn stop_and_remove_all(executor: &dyn Executor, containers: &[ListedContainer]) -> Result<(), ExecutorError> {
     join_all(containers.iter().map(|container| stop_and_remove(executor, container))).await.into_iter().collect()
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum ExecutorError {
-    #[error("cannot reach the container engine at {host}")]
-    Unreachable {
-        host: String,
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// The engine is reachable, but the operation cannot succeed yet, for example because the container is being removed.
-    #[error("{what}")]
-    Transient {
-        what: String,
-        #[source]
-        source: Option<Box<dyn std::error::Error + Send + Sync>>,
-    },
-    #[error("dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins")]
-    DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// A retry gives the same result. The text is Docker's.
-    #[error("{0}")]
-    Rejected(String),
-    /// The image is not on the host. A pull with credentials may help. The text is Docker's.
-    #[error("{0}")]
-    NoImage(String),
-}
-
-impl ExecutorError {
-    /// Whether a retry of the unchanged operation may succeed.
-    #[must_use]
-    pub fn is_temporary(&self) -> bool {
-        match self {
-            Self::Unreachable { .. } | Self::Transient { .. } | Self::DriverUnreachable(_) => true,
-            Self::Rejected(_) | Self::NoImage(_) => false,
-        }
-    }
 }
 
 /// The engine's id of a container: 64 hexadecimal digits with dockerd.

@@ -8,6 +8,7 @@ pub mod address;
 pub mod bootstrap;
 pub(crate) mod host_name;
 pub mod interfaces;
+pub mod manager_dir;
 pub mod manager_requests;
 pub mod record;
 pub(crate) mod relocation;

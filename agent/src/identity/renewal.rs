@@ -6,7 +6,7 @@
 use super::{manager_requests, role_of};
 use crate::{
     backend::{self, Endpoint},
-    manager_dir::ManagerDir,
+    identity::manager_dir::ManagerDir,
 };
 use std::{
     path::PathBuf,

@@ -32,7 +32,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MANIFEST_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Clone)]
-pub(crate) struct ManagerClient {
+pub(crate) struct ImageRpc {
     pub(crate) dialer: ManagerDialer,
     pub(crate) session: watch::Receiver<SessionState>,
 }
@@ -44,7 +44,7 @@ pub(super) struct PartReader {
     _connection: Connection,
 }
 
-impl ManagerClient {
+impl ImageRpc {
     pub(super) fn node_id(&self) -> NodeId {
         self.dialer.node_id
     }

@@ -25,7 +25,7 @@ mod spool;
 mod tag_times;
 
 pub(crate) use error::ImageError;
-pub(crate) use managers::ManagerClient;
+pub(crate) use managers::ImageRpc;
 
 use crate::{backend::Endpoint, chain};
 use config::ImageConfig;
@@ -42,7 +42,7 @@ pub(crate) struct Images {
     /// The directory of temporary files.
     spool_dir: PathBuf,
     /// `None` outside a swarm.
-    managers: Arc<watch::Sender<Option<ManagerClient>>>,
+    managers: Arc<watch::Sender<Option<ImageRpc>>>,
     outgoing: Arc<source::OutgoingImages>,
     incoming: Arc<fetch::IncomingImages>,
     tag_times: Arc<tag_times::TagTimes>,
@@ -64,7 +64,7 @@ impl Images {
         Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times }
     }
 
-    pub(crate) fn join(&self, managers: ManagerClient) -> MembershipGuard {
+    pub(crate) fn join(&self, managers: ImageRpc) -> MembershipGuard {
         self.managers.send_replace(Some(managers));
         MembershipGuard(self.clone())
     }
@@ -161,7 +161,7 @@ impl Images {
         ImageConfig::verify(manifest, &request.name, source.is_trusted)
     }
 
-    fn managers(&self) -> Result<ManagerClient, ImageError> {
+    fn managers(&self) -> Result<ImageRpc, ImageError> {
         self.managers.borrow().clone().ok_or(ImageError::NoSession)
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     chain,
     doctor::ManagerChecks,
     host_context::HostContext,
-    images::ManagerClient,
+    images::ImageRpc,
     logs::LogReader,
     metrics::MemberSources,
     network::{AttachmentApi, Networks},
@@ -73,7 +73,7 @@ impl SessionRunner {
             managers: self.managers.clone(),
         };
         let logs = LogReader { dialer: dialer.clone(), executor: Arc::clone(&self.host.executor), worker: worker.clone() };
-        let _image_sharing = self.host.images.join(ManagerClient { dialer: dialer.clone(), session: self.state.subscribe() });
+        let _image_sharing = self.host.images.join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
         let hints = HintListener {
             listen_addr: self.listen_addr,
             node_id: self.node_id,

@@ -1,7 +1,7 @@
 //! Completes the restart policies of standalone containers. dockerd gives up on a container whose start fails, for example because dockerd
 //! booted before the agent.
 
-use crate::{chain, executor::ExecutorFuture};
+use crate::{chain, engine_error::ExecutorFuture};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::{sync::watch, time::sleep};
 

@@ -6,7 +6,7 @@ use super::{
     reservations::Reservation,
     resolver,
 };
-use crate::executor::ExecutorError;
+use crate::engine_error::ExecutorError;
 use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_protocol::{FindNetworkResponse, NetworkView, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId, TaskId};

@@ -8,8 +8,8 @@ use super::{
     reservations::Reservations,
 };
 use crate::{
+    engine_error::{ExecutorError, ExecutorFuture},
     error_chain::chain,
-    executor::{ExecutorError, ExecutorFuture},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,7 @@
 //! Opens the bidirectional frame stream of a session.
 
 use super::machine::SessionEnd;
-use crate::manager_dir::ManagerDir;
+use crate::identity::manager_dir::ManagerDir;
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,

@@ -20,6 +20,7 @@ mod record;
 mod record_store;
 mod start_gate;
 mod step;
+mod task_worker;
 mod watcher;
 
 pub use crate::executor::NodeContext;

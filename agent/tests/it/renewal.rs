@@ -57,7 +57,7 @@ impl Fixture {
             roots: Arc::new(watch::channel(cluster.shared.ca.roots().clone()).0),
             managers: watch::channel(vec![cluster.remote()]).1,
             local_manager_socket: dir.path().join("manager.sock"),
-            manager_dir: swarm_agent::manager_dir::ManagerDir::new(dir.path()),
+            manager_dir: swarm_agent::identity::manager_dir::ManagerDir::new(dir.path()),
             request_rx: renewal_request_tx.subscribe(),
             state: Arc::new(state),
         };

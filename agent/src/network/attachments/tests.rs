@@ -1,7 +1,7 @@
 //! Tests the attachment of standalone containers against fake managers.
 
 use super::*;
-use crate::executor::{ExecutorError, ExecutorFuture};
+use crate::engine_error::{ExecutorError, ExecutorFuture};
 use crate::network::{config::MemberConfig, driver::Driver};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

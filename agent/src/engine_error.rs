@@ -1,0 +1,42 @@
+//! The error of an operation on the container engine.
+
+use futures_util::future::BoxFuture;
+
+/// Dropping the future does not cancel a request that the engine has received.
+pub type ExecutorFuture<'a, T> = BoxFuture<'a, Result<T, ExecutorError>>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExecutorError {
+    #[error("cannot reach the container engine at {host}")]
+    Unreachable {
+        host: String,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The engine is reachable, but the operation cannot succeed yet, for example because the container is being removed.
+    #[error("{what}")]
+    Transient {
+        what: String,
+        #[source]
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    },
+    #[error("dockerd cannot reach the agent's network driver; set the agent's plugin-dir to dockerd's /run/docker/plugins")]
+    DriverUnreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// A retry gives the same result. The text is Docker's.
+    #[error("{0}")]
+    Rejected(String),
+    /// The image is not on the host. A pull with credentials may help. The text is Docker's.
+    #[error("{0}")]
+    NoImage(String),
+}
+
+impl ExecutorError {
+    /// Whether a retry of the unchanged operation may succeed.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Transient { .. } | Self::DriverUnreachable(_) => true,
+            Self::Rejected(_) | Self::NoImage(_) => false,
+        }
+    }
+}
