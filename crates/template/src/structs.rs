@@ -38,7 +38,7 @@ pub(crate) enum JsonForm {
     Fields,
     /// As the results of the methods without arguments, in name order, HTML-escaped.
     Getters,
-    /// As this text.
+    /// As a string with this text.
     Text(Arc<str>),
 }
 
@@ -70,9 +70,7 @@ impl Struct {
     /// Creates a Go `time.Time` from RFC 3339 text. It prints as `2024-01-02 03:04:05.000000006 +0000 UTC`. Invalid text prints unchanged.
     pub fn time(rfc3339: &str) -> Struct {
         let shown = go_time_text(rfc3339).unwrap_or_else(|| rfc3339.to_string());
-        let mut json = String::new();
-        crate::json::write_string(&mut json, rfc3339, false);
-        Struct { text: Some(shown.into()), json: JsonForm::Text(json.into()), ..Struct::new("time.Time") }
+        Struct { text: Some(shown.into()), json: JsonForm::Text(rfc3339.into()), ..Struct::new("time.Time") }
     }
 
     /// A nil pointer to a struct of type `type_name` that would have `fields`.

@@ -5,7 +5,6 @@ mod layout;
 mod read;
 mod write;
 
-pub(crate) use escape::write_string;
 pub use layout::{compact, indent};
 pub use read::{JsonError, parse};
 

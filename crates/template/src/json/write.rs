@@ -51,7 +51,7 @@ fn write_members<I: IntoIterator>(out: &mut String, [open, close]: [char; 2], me
 
 fn write_struct(out: &mut String, object: &Struct) {
     match object.json_form() {
-        JsonForm::Text(text) => out.push_str(text),
+        JsonForm::Text(text) => write_string(out, text, false),
         JsonForm::Fields => {
             let mut members = Vec::new();
             collect_fields(object, &mut members);
