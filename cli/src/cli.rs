@@ -13,7 +13,7 @@ use swarm_client::{
     ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectError, ConnectFlags, Environment, RequestBuilder, config_dir,
     resolve,
 };
-use swarm_types::{RegistryAuth, SwarmInfo};
+use swarm_types::{Node, RegistryAuth, SwarmInfo};
 
 /// The context that takes its endpoint from flags and environment variables.
 const DEFAULT_CONTEXT: &str = "default";
@@ -210,6 +210,20 @@ impl Api {
         }
         let info: Info = self.get("/info").await?;
         Ok(info.swarm)
+    }
+
+    /// Replaces `self` with the id of the daemon's node. Other references are returned unchanged.
+    pub(crate) async fn resolve_self(&self, name_or_id: &str) -> CliResult<String> {
+        if name_or_id != "self" {
+            return Ok(name_or_id.to_owned());
+        }
+        let info = self.swarm_info().await?;
+        if info.node_id.is_empty() {
+            // A manager-only request fails with the daemon's explanation of why this host has no node id.
+            let _: Vec<Node> = self.get("/nodes").await?;
+            return Err("node ID not found in /info".into());
+        }
+        Ok(info.node_id)
     }
 
     /// Returns the negotiated API version, or the newest if the daemon is unreachable.

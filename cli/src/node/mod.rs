@@ -102,20 +102,6 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
     }
 }
 
-/// Replaces `self` with the id of the daemon's node. Other references are returned unchanged.
-pub(crate) async fn resolve_self(name_or_id: &str, cli: &Cli) -> CliResult<String> {
-    if name_or_id != "self" {
-        return Ok(name_or_id.to_owned());
-    }
-    let info = cli.api.swarm_info().await?;
-    if info.node_id.is_empty() {
-        // A manager-only request fails with the daemon's explanation of why this host has no node id.
-        let _: Vec<Node> = cli.api.get("/nodes").await?;
-        return Err("node ID not found in /info".into());
-    }
-    Ok(info.node_id)
-}
-
 async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.nodes)?;
     let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
@@ -123,7 +109,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
         for name_or_id in &args.nodes {
-            let reference = resolve_self(name_or_id, cli).await?;
+            let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
         }
@@ -131,7 +117,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
     }
     let mut output = InspectOutput::new(form);
     for name_or_id in &args.nodes {
-        let json = match resolve_self(name_or_id, cli).await {
+        let json = match cli.api.resolve_self(name_or_id).await {
             Ok(reference) => cli.api.get_text(&format!("/nodes/{}", escape(&reference))).await,
             Err(failure) => Err(failure),
         };
@@ -158,7 +144,7 @@ async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
 }
 
 async fn node_tasks(name_or_id: &str, args: &PsArgs, cli: &Cli) -> CliResult<Vec<Task>> {
-    let reference = resolve_self(name_or_id, cli).await?;
+    let reference = cli.api.resolve_self(name_or_id).await?;
     let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
     let mut filters = Filters::parse(&args.tasks.filter);
     filters.add("node", node.id.as_str());

@@ -2,7 +2,6 @@
 
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::node;
 use crate::query::Filters;
 use crate::render::task_table::{TaskFlags, print_tasks};
 use swarm_types::{Service, Task};
@@ -35,7 +34,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
     }
     if found {
         for name_or_id in filters.take("node") {
-            filters.add("node", &node::resolve_self(&name_or_id, cli).await?);
+            filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
         }
         let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
         // Docker prints full ids here, but truncated ids in `node ps` and `stack ps`.

@@ -158,7 +158,7 @@ fn with_stack_filter(mut filters: Filters, stack: &str) -> Filters {
 async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
     let mut filters = with_stack_filter(Filters::parse(&flags.filter), stack);
     for name_or_id in filters.take("node") {
-        filters.add("node", &crate::node::resolve_self(&name_or_id, cli).await?);
+        filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
     }
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
     if tasks.is_empty() {
