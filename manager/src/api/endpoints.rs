@@ -1,4 +1,5 @@
-//! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`].
+//! Lists the API's endpoints, and matches requests against them. To add an endpoint, add a row to [`ENDPOINTS`]. If Docker lacks it,
+//! also describe it in `docs/reference/openapi.yaml`.
 
 use super::{
     ApiError::PageNotFound,
@@ -137,6 +138,7 @@ fn percent_decode(part: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     fn route(method: Method, path: &str) -> Result<(&'static str, String), String> {
         find(&method, path).map(|(endpoint, target, _)| (endpoint.path, target)).map_err(|e| e.to_string())
@@ -195,6 +197,32 @@ mod tests {
         assert_eq!(route(Method::POST, "/services//update"), Err("page not found".into()));
         assert_eq!(route(Method::PUT, "/swarm"), Err("page not found".into()));
         assert_eq!(route(Method::GET, "/services/create/update"), Err("page not found".into()));
+    }
+
+    /// The paths of [`ENDPOINTS`] that the Docker Engine API has too.
+    const DOCKER_PATHS: &str = "/swarm /swarm/unlockkey /swarm/update /events /nodes /nodes/{id} /nodes/{id}/update \
+        /services /services/create /services/{id} /services/{id}/logs /services/{id}/update /tasks /tasks/{id} /tasks/{id}/logs \
+        /networks /networks/create /networks/prune /networks/{id} /secrets /secrets/create /secrets/{id} /secrets/{id}/update \
+        /configs /configs/create /configs/{id} /configs/{id}/update";
+
+    #[test]
+    fn the_openapi_file_lists_exactly_the_endpoints_that_docker_lacks() {
+        let text = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/openapi.yaml"));
+        let document: serde_json::Value = serde_norway::from_str(text).unwrap();
+        let mut documented = BTreeSet::new();
+        for (path, operations) in document["paths"].as_object().unwrap() {
+            for (method, operation) in operations.as_object().unwrap() {
+                let daemon = operation["x-served-by"].as_str();
+                assert!(matches!(daemon, Some("agent" | "manager")), "{method} {path} has x-served-by {daemon:?}");
+                // The agent serves the doctor, and asks the manager at the same path for the findings of the cluster.
+                if daemon == Some("manager") || path == "/swarm/doctor" {
+                    documented.insert(format!("{} {path}", method.to_uppercase()));
+                }
+            }
+        }
+        let own_endpoints = ENDPOINTS.iter().filter(|endpoint| !DOCKER_PATHS.split(' ').any(|path| path == endpoint.path));
+        let served: BTreeSet<_> = own_endpoints.map(|endpoint| format!("{} {}", endpoint.method, endpoint.path)).collect();
+        assert_eq!(served, documented, "ENDPOINTS and docs/reference/openapi.yaml differ");
     }
 
     #[test]
