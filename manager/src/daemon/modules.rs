@@ -1,0 +1,52 @@
+//! Connects the modules that serve requests.
+
+use crate::{
+    api, ca,
+    dispatcher::{Dispatcher, Timing},
+    events::EventLog,
+    leader_client::LeaderClient,
+    logs::Logs,
+    node_streams::NodeStreams,
+    peer::Peers,
+    raft::{RaftNode, membership::Membership, routes::RaftRoutes},
+    server::Handlers,
+};
+use std::sync::Arc;
+use swarm_types::{ClusterId, NodeId};
+
+pub(super) struct Modules {
+    pub(super) handlers: Handlers,
+    pub(super) context: api::Context,
+    pub(super) leader_client: Arc<LeaderClient>,
+    pub(super) events: EventLog,
+}
+
+impl Modules {
+    /// Also starts the loops of the dispatcher.
+    pub(super) fn start(raft: &RaftNode, peers: &Arc<Peers>, node_id: NodeId, cluster_id: ClusterId) -> Self {
+        let store = raft.store();
+        let membership = Membership::new(raft.clone());
+        let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(peers), node_id, membership.clone()));
+        let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, Timing::default());
+        leader_client.set_dispatcher(dispatcher.clone());
+        let events = EventLog::default();
+        let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+        let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, node_id, events.clone(), logs.clone());
+        let clock = raft.clone();
+        let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers))).with_clock(move || clock.clock_fault());
+        let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
+        let context = context.with_renewal_window(authority.renewal_window.clone());
+        let handlers = Handlers {
+            raft: RaftRoutes { node: raft.clone(), membership, node_id },
+            ca: authority,
+            dispatcher,
+            logs,
+            streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
+            api: api::router(context.clone()),
+            store,
+            cluster_id: cluster_id.to_string(),
+            node_id,
+        };
+        Self { handlers, context, leader_client, events }
+    }
+}
