@@ -71,7 +71,7 @@ async fn open_state(
 
 fn tuning(config: &Config) -> Result<Tuning> {
     let election_ms = match config.raft_election_ms.as_slice() {
-        [min, max] if config.raft_heartbeat_ms < *min && min < max => (*min, *max),
+        [min, max] if config.raft_heartbeat_ms < *min && min < max => *min..*max,
         other => {
             bail!("--raft-election-ms {other:?}: two increasing numbers above the heartbeat of {} ms are needed", config.raft_heartbeat_ms)
         }

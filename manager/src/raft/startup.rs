@@ -86,8 +86,8 @@ impl RaftNode {
         let config = Config {
             cluster_name: "swarm".into(),
             heartbeat_interval: tuning.heartbeat_ms,
-            election_timeout_min: tuning.election_ms.0,
-            election_timeout_max: tuning.election_ms.1,
+            election_timeout_min: tuning.election_ms.start,
+            election_timeout_max: tuning.election_ms.end,
             install_snapshot_timeout: 5_000,
             // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
             snapshot_policy: if tuning.snapshot_interval == 0 {
@@ -141,7 +141,7 @@ impl RaftNode {
             rejected_snapshot_bytes,
         };
         node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
-        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms, vote_requests));
+        node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms.clone(), vote_requests));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)

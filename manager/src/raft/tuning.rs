@@ -1,6 +1,6 @@
 //! Defines the timeouts and limits of Raft.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 /// A proposal or a linearizable read fails after this time without a quorum.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
@@ -8,14 +8,14 @@ pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
 /// A learner that lags by at most this many entries becomes a voter.
 pub(super) const CATCH_UP_LAG_MAX: u64 = 100;
 
-/// The defaults suit a LAN. A failover takes the lease (`election_ms.1`) plus a random election timeout, about 0.9 s. They caused no
+/// The defaults suit a LAN. A failover takes the lease (`election_ms.end`) plus a random election timeout, about 0.9 s. They caused no
 /// spurious elections on a loaded machine.
 #[derive(Debug, Clone)]
 pub struct Tuning {
     /// The heartbeat interval, and the time after which an append is resent.
     pub heartbeat_ms: u64,
     /// A follower without a heartbeat for a random time in this range stands for election.
-    pub election_ms: (u64, u64),
+    pub election_ms: Range<u64>,
     /// Log entries between two snapshots. Zero follows the cluster spec.
     pub snapshot_interval: u64,
     /// Log bytes between two snapshots. The size of the newest snapshot applies if it is larger, so that snapshots never cause more writes
@@ -33,7 +33,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             heartbeat_ms: 100,
-            election_ms: (300, 500),
+            election_ms: 300..500,
             snapshot_interval: 0,
             snapshot_interval_bytes: 64 << 20,
             snapshot_interval_changes: 100_000,

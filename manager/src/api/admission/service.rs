@@ -111,8 +111,14 @@ impl StatelessSteps for UpdateService {
     }
 }
 
+/// The stored service, and the spec that replaces its current one.
+pub(in crate::api) struct ResolvedUpdate {
+    service: Arc<Service>,
+    spec: ServiceSpec,
+}
+
 impl StatefulSteps for UpdateService {
-    type Resolved = (Arc<Service>, ServiceSpec);
+    type Resolved = ResolvedUpdate;
     type Output = ServiceId;
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
@@ -125,14 +131,14 @@ impl StatefulSteps for UpdateService {
         // A rollback resolves and checks the previous spec again, because its dependencies may have been removed.
         let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
         let spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?;
-        Ok((Arc::clone(service), resolve_networks(state, spec.clone())?))
+        Ok(ResolvedUpdate { service: Arc::clone(service), spec: resolve_networks(state, spec.clone())? })
     }
 
-    fn check(&self, _: &Context, state: &State, (service, spec): &Self::Resolved) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
         check_dependencies(state, spec, Some(service))
     }
 
-    fn plan(&self, _: &State, (service, spec): Self::Resolved) -> ApiResult<WritePlan<ServiceId>> {
+    fn plan(&self, _: &State, ResolvedUpdate { service, spec }: ResolvedUpdate) -> ApiResult<WritePlan<ServiceId>> {
         if self.spec.is_none() {
             let changes = rollback_service(&service, Context::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
             return Ok(WritePlan::new(changes, service.id));

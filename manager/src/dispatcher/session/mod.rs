@@ -135,7 +135,7 @@ impl Session {
         tracing::info!(%node_id, %session_id, %from, "session opened");
         let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         let end = tokio::select! {
-            end = self.stream((node_id, session_id), &hello, frames, inbox) => Some(end),
+            end = self.stream(node_id, session_id, &hello, frames, inbox) => Some(end),
             () = tokio::time::sleep(valid_for) => None,
         };
         // Certificates are checked at the start of a request, and a session could outlive its certificate.
@@ -212,7 +212,8 @@ impl Session {
 
     async fn stream(
         &mut self,
-        (node_id, session_id): (NodeId, SessionId),
+        node_id: NodeId,
+        session_id: SessionId,
         hello: &Hello,
         mut frames: Frames,
         inbox: SessionInbox,

@@ -19,6 +19,7 @@ use openraft::{
     raft::{VoteRequest, VoteResponse},
 };
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -59,7 +60,7 @@ impl VoteRequests {
 /// How long this manager waits for a leader, or for votes.
 #[derive(Debug)]
 struct ElectionTimeout {
-    range_ms: (u64, u64),
+    range_ms: Range<u64>,
     /// Random for each election, to avoid repeated split votes.
     base: Duration,
     doublings: u32,
@@ -67,15 +68,15 @@ struct ElectionTimeout {
 }
 
 impl ElectionTimeout {
-    fn new(range_ms: (u64, u64), requests: VoteRequests) -> Self {
-        Self { range_ms, base: Duration::from_millis(rand::random_range(range_ms.0..range_ms.1)), doublings: 0, requests }
+    fn new(range_ms: Range<u64>, requests: VoteRequests) -> Self {
+        Self { base: Duration::from_millis(rand::random_range(range_ms.clone())), range_ms, doublings: 0, requests }
     }
 
     fn begin_election(&mut self) {
         let saw_longer_log = self.requests.saw_longer_log.swap(false, Ordering::Relaxed);
         let was_too_short = saw_longer_log || self.requests.pending.receiver_count() > 0;
         let doublings = (self.doublings + u32::from(was_too_short)).min(DOUBLINGS_MAX);
-        *self = Self { doublings, ..Self::new(self.range_ms, self.requests.clone()) };
+        *self = Self { doublings, ..Self::new(self.range_ms.clone(), self.requests.clone()) };
     }
 
     fn reset(&mut self) {
@@ -87,15 +88,15 @@ impl ElectionTimeout {
     fn get(&self, sync_time: Duration) -> Duration {
         let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) { TIMEOUTS_AFTER_LONGER_LOG } else { 1 };
         // The random part grows with the sync time. Otherwise two candidates on slow disks would stay in step.
-        let syncs = (SYNCS_PER_ELECTION * sync_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.0)));
+        let syncs = (SYNCS_PER_ELECTION * sync_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
         (self.base * 2_u32.pow(self.doublings) + syncs) * timeouts
     }
 }
 
 /// Runs until Raft stops.
-pub(super) async fn run(node: RaftNode, election_ms: (u64, u64), requests: VoteRequests) {
+pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteRequests) {
     // Managers reject vote requests for this long after their last contact with a leader.
-    let lease = Duration::from_millis(election_ms.1);
+    let lease = Duration::from_millis(election_ms.end);
     let mut timeout = ElectionTimeout::new(election_ms, requests);
     let mut roles = node.raft.server_metrics();
     let mut may_campaign = node.may_campaign.subscribe();
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn timeouts_grow_with_the_sync_time_and_while_responses_are_late() {
         let requests = VoteRequests::default();
-        let mut timeout = ElectionTimeout::new((300, 500), requests.clone());
+        let mut timeout = ElectionTimeout::new(300..500, requests.clone());
         (0..20).for_each(|_| timeout.begin_election());
         assert_within(&timeout, 0, 300..500);
         assert_within(&timeout, 130, 690..1150);
@@ -161,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn a_candidate_waits_for_a_manager_with_a_longer_log() {
         let requests = VoteRequests::default();
-        let timeout = ElectionTimeout::new((300, 500), requests.clone());
+        let timeout = ElectionTimeout::new(300..500, requests.clone());
         let (vote, log_end) = (Vote::new(2, 1), |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index)));
         let refusal = async { Ok::<_, ()>(VoteResponse::new(vote, log_end(8), false)) };
         requests.observe(&VoteRequest::new(vote, log_end(7)), refusal).await.expect("is passed on");

@@ -196,7 +196,7 @@ impl PeerClient {
         let response = if let Some(last) = last {
             self.replicates = true;
             let pending =
-                pipeline.begin_append((self.target, self), &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+                pipeline.begin_append(self.target, self, &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
             let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
             match self.response_or_heartbeat(pending, last, heartbeat, timeout).await {
                 Some(response) => response,

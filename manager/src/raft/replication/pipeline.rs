@@ -171,16 +171,11 @@ impl Follower {
     fn send_next(&mut self, recent: &VecDeque<EncodedAppend>, timeout: Duration) {
         let (Some((vote, matched)), None) = (self.matching, &self.in_flight) else { return };
         let Some(next) = recent.iter().find(|m| m.vote == vote && m.before == matched) else { return };
-        self.send((vote, Some(next.before), next.last), next.encoded.clone(), timeout);
+        self.send(vote, Some(next.before), next.last, next.encoded.clone(), timeout);
     }
 
     /// Sends a request, replacing any in flight. A large request gets the same timeout as a proposal.
-    fn send(
-        &mut self,
-        (vote, before, last): (Vote<u64>, Option<EntryId>, EntryId),
-        encoded: AppendBody,
-        timeout: Duration,
-    ) -> PendingAppend {
+    fn send(&mut self, vote: Vote<u64>, before: Option<EntryId>, last: EntryId, encoded: AppendBody, timeout: Duration) -> PendingAppend {
         let AppendBody { bytes, is_large } = encoded;
         let timeout = if is_large { QUORUM_TIMEOUT } else { timeout };
         let (sender, response) = watch::channel(None);
@@ -272,7 +267,8 @@ impl Pipeline {
     /// Starts openraft's request for entries up to `last`. Joins the request in flight if `message` starts with its entries.
     pub(super) fn begin_append(
         &self,
-        (target, client): (u64, &PeerClient),
+        target: u64,
+        client: &PeerClient,
         message: &AppendEntriesRequest<TypeConfig>,
         last: EntryId,
     ) -> Result<PendingAppend, rmp_serde::encode::Error> {
@@ -283,7 +279,7 @@ impl Pipeline {
             Some(in_flight) if in_flight.is_prefix_of(message) && in_flight.is_reusable() => {
                 Ok(PendingAppend { last: in_flight.last, is_large: in_flight.is_large, response: in_flight.response.clone() })
             }
-            _ => Ok(follower.send((message.vote, message.prev_log_id, last), AppendBody::encode(message)?, self.timeout)),
+            _ => Ok(follower.send(message.vote, message.prev_log_id, last, AppendBody::encode(message)?, self.timeout)),
         }
     }
 
