@@ -1,55 +1,68 @@
 //! Checks that the engine can call the agent's network driver.
 
-use super::DockerExecutor;
+use super::client::EngineClient;
 use crate::executor::ExecutorError;
 use bollard::models::{Ipam, NetworkCreateRequest};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-impl DockerExecutor {
+/// The agent's network driver, as the engine knows it.
+pub(super) struct EngineDriver {
+    pub(super) name: String,
+    is_verified: AtomicBool,
+}
+
+impl EngineDriver {
+    pub(super) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), is_verified: AtomicBool::new(false) }
+    }
+
     /// Requests a network that the driver rejects. The call therefore reaches the driver, but creates no object and no event.
-    pub(super) async fn verify_driver(&self, force: bool) -> Result<(), ExecutorError> {
-        if !force && self.is_driver_verified.load(Ordering::Relaxed) {
+    pub(super) async fn verify(&self, client: &EngineClient, force: bool) -> Result<(), ExecutorError> {
+        if !force && self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let engine = self.client.engine().await?;
+        let engine = client.engine().await?;
         let request = NetworkCreateRequest {
-            name: format!("driver-check-{}", self.driver),
-            driver: Some(self.driver.clone()),
+            name: format!("driver-check-{}", self.name),
+            driver: Some(self.name.clone()),
             ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
             ..NetworkCreateRequest::default()
         };
         let created = engine.docker().create_network(request).await;
-        match created.map_err(|error| self.detect_driver_fault(self.client.classify_error(&engine, error))) {
+        match created.map_err(|error| self.detect_fault(client.classify_error(&engine, error))) {
             Err(error) if error.is_temporary() => Err(error),
             _ => {
-                self.is_driver_verified.store(true, Ordering::Relaxed);
+                self.is_verified.store(true, Ordering::Relaxed);
                 Ok(())
             }
         }
     }
 
     /// Makes the fault a temporary error, so that the task waits until the next check takes this node out of service.
-    pub(super) fn detect_driver_fault(&self, error: ExecutorError) -> ExecutorError {
+    pub(super) fn detect_fault(&self, error: ExecutorError) -> ExecutorError {
         match error {
-            ExecutorError::Rejected(text) if is_driver_unreachable(&text, &self.driver) => {
-                self.is_driver_verified.store(false, Ordering::Relaxed);
+            ExecutorError::Rejected(text) if self.is_unreachable_in(&text) => {
+                self.is_verified.store(false, Ordering::Relaxed);
                 ExecutorError::DriverUnreachable(text.into())
             }
             error => error,
         }
     }
-}
 
-/// Matches dockerd's errors for a plugin that it cannot find or connect to.
-pub(super) fn is_driver_unreachable(error: &str, driver: &str) -> bool {
-    [format!("plugin \"{driver}\" not found"), format!("{driver}.sock")].iter().any(|pattern| error.contains(pattern))
+    /// Matches dockerd's errors for a plugin that it cannot find or connect to.
+    pub(super) fn is_unreachable_in(&self, error: &str) -> bool {
+        [format!("plugin \"{}\" not found", self.name), format!("{}.sock", self.name)].iter().any(|pattern| error.contains(pattern))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::stub_dockerd, *};
+    use super::{
+        super::{DockerExecutor, stub_dockerd},
+        *,
+    };
     use crate::executor::{ContainerId, Executor as _};
-    use std::sync::{Arc, atomic::AtomicBool};
+    use std::sync::Arc;
 
     #[tokio::test]
     async fn a_failed_start_repeats_the_check() {
@@ -61,10 +74,10 @@ mod tests {
             (false, _) => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
         let executor = DockerExecutor::connect(&address, "sw1", dir.path()).expect("an address");
-        executor.verify_driver(false).await.expect("the driver responds");
+        executor.check_network_driver(false).await.expect("the driver responds");
         is_broken.store(true, Ordering::Relaxed);
-        executor.verify_driver(false).await.expect("the result is cached");
+        executor.check_network_driver(false).await.expect("the result is cached");
         assert!(executor.start(&ContainerId::new("c")).await.is_err_and(|error| error.is_temporary()));
-        assert!(matches!(executor.verify_driver(false).await, Err(ExecutorError::DriverUnreachable(_))));
+        assert!(matches!(executor.check_network_driver(false).await, Err(ExecutorError::DriverUnreachable(_))));
     }
 }

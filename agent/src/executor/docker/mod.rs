@@ -29,7 +29,7 @@ use super::{
     LogChunks, TaskFile,
 };
 use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
-use crate::{images::Images, network::NetworkStatus};
+use crate::{Endpoint, images::Images, network::NetworkStatus};
 use bollard::{
     Docker,
     errors::Error as BollardError,
@@ -40,7 +40,9 @@ use bollard::{
     },
 };
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
+use driver_check::EngineDriver;
 use futures_util::{StreamExt as _, stream::BoxStream};
+use socket_mounts::ApiSockets;
 use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
@@ -89,11 +91,8 @@ pub struct DockerExecutor {
     stop_permits: Semaphore,
     /// Announces each attempted start or removal to the readers of followed logs.
     started_or_removed: broadcast::Sender<ContainerId>,
-    /// The name under which the engine knows the agent's network driver.
-    driver: String,
-    is_driver_verified: AtomicBool,
-    /// The Unix sockets on which the agent serves the API.
-    api_sockets: Vec<PathBuf>,
+    driver: EngineDriver,
+    api_sockets: ApiSockets,
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: AtomicBool,
@@ -113,14 +112,19 @@ impl DockerExecutor {
             start_permits: Semaphore::new((cores + 1).min(CONCURRENT_STARTS_MAX)),
             stop_permits: Semaphore::new(CONCURRENT_STOPS_MAX),
             started_or_removed: broadcast::Sender::new(NOTIFICATIONS_MAX),
-            driver: driver.to_owned(),
-            is_driver_verified: AtomicBool::new(false),
-            api_sockets: Vec::new(),
+            driver: EngineDriver::new(driver),
+            api_sockets: ApiSockets::default(),
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: AtomicBool::new(false),
             network_status_rx: OnceLock::new(),
         })
+    }
+
+    /// Sets the addresses on which the agent serves the API.
+    #[must_use]
+    pub fn with_api_sockets(self, endpoints: &[Endpoint]) -> Self {
+        Self { api_sockets: ApiSockets::new(endpoints), ..self }
     }
 
     /// Sets the mount point for secrets and configs. Without one, the executor rejects tasks that use them.
@@ -175,7 +179,7 @@ impl DockerExecutor {
         let setup = self.ensure_network_setup(&engine, config).await?;
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
-        body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver, &config.name));
+        body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         let files = self.file_mounts(config).await?;
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
@@ -259,7 +263,7 @@ impl Executor for DockerExecutor {
     }
 
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.verify_driver(force))
+        Box::pin(self.driver.verify(&self.client, force))
     }
 
     fn has_live_restore(&self) -> bool {
@@ -276,7 +280,7 @@ impl Executor for DockerExecutor {
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
         Box::pin(throttled(&self.create_permits, async {
-            self.create_container(config).await.map_err(|error| self.detect_driver_fault(error))
+            self.create_container(config).await.map_err(|error| self.driver.detect_fault(error))
         }))
     }
 
@@ -286,7 +290,7 @@ impl Executor for DockerExecutor {
             let docker = engine.slow_client(OPERATION_TIMEOUT);
             let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
             self.notify_log_readers(id);
-            started.map_err(|error| self.detect_driver_fault(self.client.classify_error(&engine, error)))
+            started.map_err(|error| self.driver.detect_fault(self.client.classify_error(&engine, error)))
         }))
     }
 
@@ -375,7 +379,7 @@ impl Executor for DockerExecutor {
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
             let Some(inspected) = inspected else { return Ok(None) };
             node_local::ensure_mesh_replies(&inspected).await;
-            self.container_with_socket_health(&inspected).map(|container| self.check_files(&inspected, container)).transpose()
+            self.api_sockets.container_with_health(&inspected).map(|container| self.check_files(&inspected, container)).transpose()
         })
     }
 
@@ -402,7 +406,9 @@ impl Executor for DockerExecutor {
     }
 
     fn list_former_containers(&self, current: Option<NodeId>) -> ExecutorFuture<'_, Vec<ListedContainer>> {
-        Box::pin(self.list(LABEL_CREATOR.to_owned(), move |summary| container_state::is_of_former_node(summary, &self.driver, current)))
+        Box::pin(
+            self.list(LABEL_CREATOR.to_owned(), move |summary| container_state::is_of_former_node(summary, &self.driver.name, current)),
+        )
     }
 
     fn events(&self, node: NodeId) -> BoxStream<'_, Result<ContainerEvent, ExecutorError>> {

@@ -147,7 +147,7 @@ impl DockerExecutor {
             engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
         // A local network, a removed cluster network or another agent has the name, so ours gets a unique suffix.
-        let name = format!("{}.{}.{}", desired.name, self.driver, desired.id);
+        let name = format!("{}.{}.{}", desired.name, self.driver.name, desired.id);
         self.create_network(engine, &desired, &name).await?;
         Ok(name)
     }
@@ -155,9 +155,9 @@ impl DockerExecutor {
     /// Returns the id of the new network.
     async fn create_network(&self, engine: &Engine, desired: &DesiredNetwork<'_>, name: &str) -> Result<String, ExecutorError> {
         let mut request = match desired.node_local {
-            Some(network) => node_local::create_request(network, &self.driver, &self.list_networks(engine).await?)?,
+            Some(network) => node_local::create_request(network, &self.driver.name, &self.list_networks(engine).await?)?,
             None => NetworkCreateRequest {
-                driver: Some(self.driver.clone()),
+                driver: Some(self.driver.name.clone()),
                 ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
                 ..NetworkCreateRequest::default()
             },
@@ -223,8 +223,8 @@ impl DockerExecutor {
 
     /// Returns `None` unless this agent has created the network.
     fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
-        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER)) == Some(&self.driver);
-        if !is_node_local && network.driver.as_ref() != Some(&self.driver) {
+        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER)) == Some(&self.driver.name);
+        if !is_node_local && network.driver.as_ref() != Some(&self.driver.name) {
             return None;
         }
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));

@@ -2,7 +2,7 @@
 //!
 //! A bind mount refers to an inode. Without a socket unit each agent process creates a new one, and the old one refuses all connections.
 
-use super::{DockerExecutor, container_state};
+use super::container_state;
 use crate::{
     Endpoint,
     executor::{Container, Health, Phase},
@@ -11,42 +11,44 @@ use crate::{
 use bollard::models::{ContainerInspectResponse, MountPoint};
 use std::path::{Path, PathBuf};
 
-impl DockerExecutor {
-    /// Sets the addresses on which the agent serves the API.
-    #[must_use]
-    pub fn with_api_sockets(self, endpoints: &[Endpoint]) -> Self {
+/// The Unix sockets on which the agent serves the API.
+#[derive(Default)]
+pub(super) struct ApiSockets(Vec<PathBuf>);
+
+impl ApiSockets {
+    pub(super) fn new(endpoints: &[Endpoint]) -> Self {
         let paths = endpoints.iter().filter_map(|endpoint| match endpoint {
             Endpoint::Unix(path) => Some(path.clone()),
             Endpoint::Tcp(_) => None,
         });
-        Self { api_sockets: paths.collect(), ..self }
+        Self(paths.collect())
     }
 
-    pub(super) fn container_with_socket_health(&self, inspected: &ContainerInspectResponse) -> Option<Container> {
+    pub(super) fn container_with_health(&self, inspected: &ContainerInspectResponse) -> Option<Container> {
         let mut container = container_state::container(inspected)?;
         if let Phase::Running(running) = &mut container.phase
             && running.health != Health::Unhealthy
-            && self.has_stale_socket(inspected)
+            && self.has_stale_mount(inspected)
         {
             running.health = Health::StaleSocket;
         }
         Some(container)
     }
 
-    pub(super) fn has_stale_socket(&self, inspected: &ContainerInspectResponse) -> bool {
+    pub(super) fn has_stale_mount(&self, inspected: &ContainerInspectResponse) -> bool {
         let Some(pid) = inspected.state.as_ref().and_then(|state| state.pid) else { return false };
         // A process that has just exited has no mount table.
         let is_stale = |socket: &PathBuf| {
             std::fs::read(format!("/proc/{pid}/mountinfo")).is_ok_and(|table| has_deleted_source(&String::from_utf8_lossy(&table), socket))
         };
-        inspected.mounts.iter().flatten().filter_map(|mount| self.api_socket_of(mount)).any(is_stale)
+        inspected.mounts.iter().flatten().filter_map(|mount| self.source_of(mount)).any(is_stale)
     }
 
-    pub(super) fn api_socket_of(&self, mount: &MountPoint) -> Option<&PathBuf> {
+    pub(super) fn source_of(&self, mount: &MountPoint) -> Option<&PathBuf> {
         let source = Path::new(mount.source.as_ref()?);
         // Other sources are not resolved, because they may be on a network file system that hangs.
         let may_match = |socket: &Path| source.file_name() == socket.file_name() || source.extension().is_some_and(|kind| kind == "sock");
-        self.api_sockets.iter().find(|socket| may_match(socket) && is_same_file(source, socket))
+        self.0.iter().find(|socket| may_match(socket) && is_same_file(source, socket))
     }
 }
 

@@ -1,8 +1,6 @@
 //! Decides which standalone containers the agent starts or restarts, because its own absence has broken them.
 
-use super::{
-    DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::is_task, driver_check::is_driver_unreachable, networks::depends_on,
-};
+use super::{DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::is_task, networks::depends_on};
 use crate::{
     chain,
     executor::{ExecutorError, ExecutorFuture},
@@ -33,14 +31,14 @@ impl StandaloneContainers for DockerExecutor {
         Box::pin(async move {
             let engine = self.client.engine().await?;
             let mut networks = self.list_networks(&engine).await?;
-            networks.retain(|network| network.driver.as_ref() == Some(&self.driver));
+            networks.retain(|network| network.driver.as_ref() == Some(&self.driver.name));
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers =
                 engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
             for container in containers.iter().filter(|listed| !is_task(listed)) {
                 let may_lack_network = container.state == Some(ContainerSummaryStateEnum::EXITED) || !released.is_empty();
                 let is_candidate = (may_lack_network && networks.iter().any(|network| depends_on(container, network)))
-                    || container.mounts.iter().flatten().any(|mount| self.api_socket_of(mount).is_some());
+                    || container.mounts.iter().flatten().any(|mount| self.api_sockets.source_of(mount).is_some());
                 if is_candidate && let Some(id) = &container.id {
                     self.recover_container(&engine, id, released).await?;
                 }
@@ -77,12 +75,11 @@ impl DockerExecutor {
             ContainerStateStatusEnum::EXITED => {
                 // dockerd keeps the error of a failed start until a start succeeds.
                 let error = state.error.as_deref()?;
-                let sockets = container.mounts.iter().flatten().filter(|mount| self.api_socket_of(mount).is_some());
+                let sockets = container.mounts.iter().flatten().filter(|mount| self.api_sockets.source_of(mount).is_some());
                 let lacked_socket = sockets.filter_map(|mount| mount.source.as_deref()).any(|source| error.contains(source));
-                (lacked_socket || error.contains(NETWORK_UNAVAILABLE) || is_driver_unreachable(error, &self.driver))
-                    .then_some(Fault::FailedStart)
+                (lacked_socket || error.contains(NETWORK_UNAVAILABLE) || self.driver.is_unreachable_in(error)).then_some(Fault::FailedStart)
             }
-            ContainerStateStatusEnum::RUNNING if self.has_stale_socket(container) => Some(Fault::StaleSocket),
+            ContainerStateStatusEnum::RUNNING if self.api_sockets.has_stale_mount(container) => Some(Fault::StaleSocket),
             ContainerStateStatusEnum::RUNNING => {
                 let endpoints = container.network_settings.as_ref()?.networks.as_ref()?.values();
                 endpoints

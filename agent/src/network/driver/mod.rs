@@ -6,7 +6,6 @@
 //! - Containers keep running while the agent is down. The [`standby`] answers for a stopped agent.
 
 mod calls;
-mod interface_name;
 mod protocol;
 pub(in crate::network) mod socket;
 pub(in crate::network) mod standby;
