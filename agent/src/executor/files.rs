@@ -44,7 +44,8 @@ pub fn task_files(
     task: &AssignedTask,
     shared: &SharedSpec,
     spec: &ContainerSpec,
-    (node_id, node): (NodeId, &NodeContext),
+    node_id: NodeId,
+    node: &NodeContext,
     received: &PayloadCache,
 ) -> Result<Vec<TaskFile>, FilesError> {
     let references = references(spec, received)?;

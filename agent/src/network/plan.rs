@@ -76,7 +76,7 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
     let mut mesh = None;
     for (id, table) in &view.tables {
         let backends = backends(table, &unreachable_nodes);
-        match network(node, view, (table, &backends), vxlan_mtu(&table.network, underlay_mtu, vtep)) {
+        match network(node, view, table, &backends, vxlan_mtu(&table.network, underlay_mtu, vtep)) {
             Ok(network) => {
                 if table.network.ingress {
                     let keeps_clients = table.network.options.get(OPTION_PRESERVE_CLIENT_IP).is_none_or(|value| value != "false");
@@ -138,7 +138,7 @@ fn index(node: &DataPathNode) -> Option<u16> {
     u16::try_from(node.index).ok().filter(|index| (1..=0x7fff).contains(index))
 }
 
-fn network(node: NodeId, view: &NetworkView, (table, backends): (&NetworkTable, &Backends), mtu: u32) -> Result<Network, String> {
+fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Backends, mtu: u32) -> Result<Network, String> {
     let spec = &table.network;
     let name = &spec.name;
     let subnets: Vec<_> = spec.subnets.iter().map(|s| Subnet { range: s.subnet.trunc(), gateway: s.gateway }).collect();

@@ -20,8 +20,8 @@ impl Networks {
         let mesh_ports = ingress.services.values().map(|service| (&service.name, &service.ports));
         let ports = host_ports.chain(mesh_ports).flat_map(|(service, ports)| ports.iter().map(move |port| (service, port)));
         let connections = ports.filter_map(|(service, port)| {
-            let (key, _) = port_mapping(port)?;
-            Some((key, (service.clone(), counters.connections(key)?)))
+            let ((protocol, number), _) = port_mapping(port)?;
+            Some(((protocol, number), (service.clone(), counters.connections(protocol, number)?)))
         });
         Ok(connections.collect())
     }

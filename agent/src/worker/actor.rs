@@ -340,7 +340,7 @@ impl Actor {
         let node = self.context.node.borrow().clone();
         // Marks the value as seen, so that only new payloads end the retry delay.
         let held = self.context.payloads.borrow_and_update();
-        task_files(task, shared, &config.spec, (self.context.node_id, &node), &held).map_err(|error| match error {
+        task_files(task, shared, &config.spec, self.context.node_id, &node, &held).map_err(|error| match error {
             FilesError::NotReceived { .. } => {
                 StepError::Temporary { error: ExecutorError::Transient { what: error.to_string(), source: None }, is_reported: true }
             }

@@ -58,17 +58,12 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
         }
     }
     let mut all: Vec<_> = [&small, &medium, &large].into_iter().flat_map(|runs| lines(median_run(runs, start_seconds))).collect();
-    all.push(compare("CPU per task, 5000 against 1000 nodes", (&large, &medium), cpu_per_task, "ms", 1.3));
-    all.push(compare(
-        "CPU per node change, 5000 against 100 nodes",
-        (&large, &small),
-        |r| r.cpu_node_change.as_secs_f64() * 1e3,
-        "ms",
-        2.0,
-    ));
+    all.push(compare("CPU per task, 5000 against 1000 nodes", &large, &medium, cpu_per_task, "ms", 1.3));
+    all.push(compare("CPU per node change, 5000 against 100 nodes", &large, &small, |r| r.cpu_node_change.as_secs_f64() * 1e3, "ms", 2.0));
     all.push(compare(
         "CPU per node that goes down, 5000 against 100 nodes",
-        (&large_down, &small_down),
+        &large_down,
+        &small_down,
         |cpu| cpu.as_secs_f64() * 1e3,
         "ms",
         2.0,
@@ -81,7 +76,7 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
         ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s", 1.0 / 5.0),
     ];
     for (step, ours, old, figure, unit, ratio_max) in against_baseline.into_iter().filter(|(_, _, old, ..)| !old.is_empty()) {
-        all.push(compare(&format!("{} nodes, against the baseline: {step}", ours[0].scenario.nodes), (ours, old), figure, unit, ratio_max));
+        all.push(compare(&format!("{} nodes, against the baseline: {step}", ours[0].scenario.nodes), ours, old, figure, unit, ratio_max));
     }
     Ok(all)
 }
@@ -118,7 +113,7 @@ fn median_run<Run>(runs: &[Run], figure: Figure<Run>) -> &Run {
     sorted[(sorted.len() - 1) / 2]
 }
 
-fn compare<Run>(label: &str, (ours, other): (&[Run], &[Run]), figure: Figure<Run>, unit: &str, ratio_max: f64) -> Measurement {
+fn compare<Run>(label: &str, ours: &[Run], other: &[Run], figure: Figure<Run>, unit: &str, ratio_max: f64) -> Measurement {
     let text = |runs: &[Run]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
     let figures = format!("{} against {} {unit}", text(ours), text(other));
     let (ours, other) = (figure(median_run(ours, figure)), figure(median_run(other, figure)));

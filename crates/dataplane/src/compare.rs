@@ -75,12 +75,12 @@ impl Dataplane {
         }
         let rules = kinds.entry(RULES).or_default();
         for (family, table) in &tables {
-            self.diff_table(rules, (id, *family), TABLE, (own, table.as_ref()));
+            self.diff_table(rules, id, *family, TABLE, own, table.as_ref());
         }
         for family in self.uplinks.iter().filter(|_| is_ingress) {
             let name = self.prefix.to_string();
             let (generation, table) = self.host.enter(|| Ok((generation()?, nft::list(*family, &name)?)))?;
-            self.diff_table(rules, (MESH, *family), &name, (generation, table.as_ref()));
+            self.diff_table(rules, MESH, *family, &name, generation, table.as_ref());
             if let Some(missing) = self.host.enter(|| firewall::observe_missing(self.prefix, *family))? {
                 // The chain and the jump to it.
                 rules.desired += 2;
@@ -118,7 +118,7 @@ impl Dataplane {
     }
 
     /// Counts one entry per chain. Changes are detected only per table, so a table matches or differs as a whole.
-    fn diff_table(&self, diff: &mut EntryDiff, (id, family): (&str, Family), name: &str, (generation, listing): (u32, Option<&String>)) {
+    fn diff_table(&self, diff: &mut EntryDiff, id: &str, family: Family, name: &str, generation: u32, listing: Option<&String>) {
         let loaded = self.tables.get(&(id.to_owned(), family));
         let desired = loaded.map_or(1, |LoadedTable { table, .. }| table.chains());
         diff.desired += desired;

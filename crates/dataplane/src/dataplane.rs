@@ -279,7 +279,7 @@ impl Dataplane {
             }
             return;
         };
-        match Tunnel::ensure((self.prefix, &self.userspace_tunnel), &self.host, self.tunnel.take(), (desired, plan), report) {
+        match Tunnel::ensure(self.prefix, &self.userspace_tunnel, &self.host, self.tunnel.take(), desired, plan, report) {
             Ok(tunnel) => self.tunnel = Some(tunnel),
             Err(error) => {
                 let reason = chain("encrypted networks are unavailable", &error);
@@ -356,7 +356,7 @@ impl Dataplane {
                     None => {}
                 }
                 let entries = desired_entries::in_network(desired, network, &links, &uplinks);
-                ensure_entries(kernel, (Devices::of_network(&links), (&links, VXLAN)), &families, &entries, report).await
+                ensure_entries(kernel, Devices::of_network(&links), (&links, VXLAN), &families, &entries, report).await
             })?;
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
@@ -441,7 +441,7 @@ impl Dataplane {
         let mut guarded = self.uplinks.clone();
         if mesh_device != MeshDeviceState::Up {
             // Load the rules that guard the device before it comes up. Until then, only local tasks are backends.
-            guarded = self.load_mesh(desired, (&mesh.with_backends_in(&ingress.local), &ports), ingress, report);
+            guarded = self.load_mesh(desired, &mesh.with_backends_in(&ingress.local), &ports, ingress, report);
         }
         if mesh_device == MeshDeviceState::Missing || !guarded.contains(&Family::V4) {
             return;
@@ -451,7 +451,7 @@ impl Dataplane {
         let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
         report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
         if is_up {
-            self.load_mesh(desired, (mesh, &ports), ingress, report);
+            self.load_mesh(desired, mesh, &ports, ingress, report);
         }
     }
 
@@ -477,7 +477,8 @@ impl Dataplane {
     fn load_mesh(
         &mut self,
         desired: &DesiredState,
-        (mesh, ports): (&Mesh, &OpenPortsByFamily),
+        mesh: &Mesh,
+        ports: &OpenPortsByFamily,
         ingress: &Network,
         report: &mut Report,
     ) -> BTreeSet<Family> {

@@ -22,6 +22,12 @@ pub struct Report {
     changes: Vec<String>,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct ProblemCounts {
+    errors: usize,
+    warnings: usize,
+}
+
 impl Report {
     pub(crate) fn record_addition(&mut self, subject: impl Display) {
         self.added += 1;
@@ -44,12 +50,12 @@ impl Report {
         self.repairs.extend(changes.map(|change| format!("{step}: {change}")));
     }
 
-    pub(crate) fn problem_counts(&self) -> (usize, usize) {
-        (self.errors.len(), self.warnings.len())
+    pub(crate) fn problem_counts(&self) -> ProblemCounts {
+        ProblemCounts { errors: self.errors.len(), warnings: self.warnings.len() }
     }
 
     /// Returns the problems that were added after [`Self::problem_counts`].
-    pub(crate) fn problems_since(&self, (errors, warnings): (usize, usize)) -> Vec<String> {
-        [&self.errors[errors..], &self.warnings[warnings..]].concat()
+    pub(crate) fn problems_since(&self, before: ProblemCounts) -> Vec<String> {
+        [&self.errors[before.errors..], &self.warnings[before.warnings..]].concat()
     }
 }

@@ -146,8 +146,8 @@ impl State {
             }
             Object::Task(task) => {
                 self.check_spec(task.spec)?;
-                for address in claims::addresses(task) {
-                    self.check_address(address, Key::Task(task.id))?;
+                for (network, address) in claims::addresses(task) {
+                    self.check_address(network, address, Key::Task(task.id))?;
                 }
                 let Some(old) = self.tasks.get(&task.id) else { return Ok(()) };
                 let (from, to) = (old.status.state, task.status.state);
@@ -182,10 +182,10 @@ impl State {
                 return Err(Conflict::PortTaken { port, protocol, holder });
             }
         }
-        service.virtual_addresses().try_for_each(|address| self.check_address(address, Key::Service(service.id)))
+        service.virtual_addresses().try_for_each(|(network, address)| self.check_address(network, address, Key::Service(service.id)))
     }
 
-    fn check_address(&self, (network, address): (NetworkId, IpAddr), holder: Key) -> Result<(), Conflict> {
+    fn check_address(&self, network: NetworkId, address: IpAddr, holder: Key) -> Result<(), Conflict> {
         match self.address_holder(network, address) {
             Some(other) if other != holder => Err(Conflict::AddressTaken { network, address, holder: other }),
             Some(_) => Ok(()),

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use nix::sys::signal::Signal;
-use std::{fmt, time::Duration};
+use std::{fmt, ops::RangeInclusive, time::Duration};
 use swarm_testkit::{Cluster, Process};
 
 /// SplitMix64. Its output depends only on the seed, not on the version of a library.
@@ -28,9 +28,9 @@ impl SeededRng {
         items[usize::try_from(self.below(items.len() as u64)).expect("the index is below the length")]
     }
 
-    /// Returns a duration between two bounds in milliseconds.
-    pub fn duration(&mut self, (min, max): (u64, u64)) -> Duration {
-        Duration::from_millis(min + self.below(max - min + 1))
+    /// Returns a duration within a range of milliseconds.
+    pub fn duration(&mut self, range_ms: RangeInclusive<u64>) -> Duration {
+        Duration::from_millis(range_ms.start() + self.below(range_ms.end() - range_ms.start() + 1))
     }
 }
 
@@ -93,7 +93,7 @@ impl fmt::Display for Fault {
 impl Fault {
     /// Draws a fault that applies to this host.
     pub(super) fn draw(rng: &mut SeededRng, host: u8, managers: u8) -> Self {
-        let (slow, wrong) = (FaultKind::DiskSlow(rng.duration((130, 2_000))), FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS)));
+        let (slow, wrong) = (FaultKind::DiskSlow(rng.duration(130..=2_000)), FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS)));
         let mut kinds = vec![FaultKind::AgentKilled, FaultKind::AgentTerminated, FaultKind::Partition, FaultKind::DiskFull, slow, wrong];
         if host <= managers {
             kinds.extend(MANAGER_FAULTS);

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{
     collections::BTreeSet,
+    ops::RangeInclusive,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -35,8 +36,8 @@ const STOP_GRACE_NANOS: u64 = 1_000_000_000;
 /// How long the cluster may take to recover after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum and maximum duration of a fault, and of the pause between two faults.
-const FAULT_DURATION_MS: (u64, u64) = (1_000, 10_000);
-const PAUSE_MS: (u64, u64) = (500, 4_000);
+const FAULT_DURATION_MS: RangeInclusive<u64> = 1_000..=10_000;
+const PAUSE_MS: RangeInclusive<u64> = 500..=4_000;
 /// A recovery follows this many rounds of faults.
 const ROUNDS_PER_RECOVERY: usize = 5;
 

@@ -41,7 +41,7 @@ fn build_files(secret: FileTarget, config: FileTarget, text: &str, golang: bool)
         configs: [(config_id, payload(config_id, text.as_bytes(), golang))].into(),
         ..PayloadCache::default()
     };
-    task_files(&task(), &shared, &spec, (NodeId::from_random([4; 16]), &NodeContext::default()), &received)
+    task_files(&task(), &shared, &spec, NodeId::from_random([4; 16]), &NodeContext::default(), &received)
 }
 
 fn file(target: &str, contents: &str) -> TaskFile {

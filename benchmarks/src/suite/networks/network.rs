@@ -124,7 +124,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let _servers = [Server::start(&Namespace::Host(two))?, Server::start(&Namespace::Task(two, server.pid))?];
 
     plain_vxlan([(one, client.pid), (two, server.pid)])?;
-    route_plain_vxlan(cluster.testbed(), one, (two, server.pid))?;
+    route_plain_vxlan(cluster.testbed(), one, two, server.pid)?;
 
     let at = |ip: Ipv4Addr, port: u16| SocketAddr::from((ip, port));
     let path =
@@ -220,7 +220,7 @@ fn plain_vxlan(ends: [(&Host, u64); 2]) -> Result<()> {
 }
 
 /// Routes an outside client through the first host to the second host's end of the plain VXLAN.
-fn route_plain_vxlan(testbed: &Testbed, by: &Host, (to, pid): (&Host, u64)) -> Result<()> {
+fn route_plain_vxlan(testbed: &Testbed, by: &Host, to: &Host, pid: u64) -> Result<()> {
     let outside = format!("ip addr add {ROUTED}/32 dev lo && ip route add {}/32 via {} src {ROUTED}", VXLAN[1], by.ip());
     let status = testbed.outside_command("sh").args(["-c", &outside]).status()?;
     ensure!(status.success(), "no route from outside: {status}");

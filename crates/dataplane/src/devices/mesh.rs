@@ -125,7 +125,7 @@ pub(crate) fn ensure_mesh_device(
         }
         let entries = desired_entries::in_host(desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
-        ensure_entries(kernel, (Devices::only(link.index), (&links, &name)), &families, &entries, report).await
+        ensure_entries(kernel, Devices::only(link.index), (&links, &name), &families, &entries, report).await
     })
 }
 

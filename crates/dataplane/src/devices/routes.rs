@@ -56,7 +56,8 @@ pub(crate) type Entries = BTreeMap<Key, Value>;
 /// Reconciles the entries of these devices and address families, and records the changes.
 pub(crate) async fn ensure_entries(
     kernel: &Kernel,
-    (devices, context): (Devices, DeviceContext<'_>),
+    devices: Devices,
+    context: DeviceContext<'_>,
     families: &[Family],
     desired: &Entries,
     report: &mut Report,
@@ -102,7 +103,7 @@ impl Devices {
         Self { vxlan, own: None }
     }
 
-    fn manages_route(&self, (key, value): &(Key, Value)) -> bool {
+    fn manages_route(&self, key: &Key, value: &Value) -> bool {
         self.own.is_some()
             || matches!((key, value), (Key::Route(MAIN, ..), Value::Link(device) | Value::Via(_, device)) if *device == self.vxlan)
     }
@@ -140,7 +141,7 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
         };
         let mut routes = kernel.handle.route().get(everything).execute();
         while let Some(message) = routes.try_next().await.map_err(Error::netlink("list routes"))? {
-            entries.extend(read_route(*family, &message).filter(|route| devices.manages_route(route)));
+            entries.extend(read_route(*family, &message).filter(|(key, value)| devices.manages_route(key, value)));
         }
     }
     for family in neighbour_families {

@@ -19,7 +19,7 @@ impl PortCounters {
     }
 
     #[must_use]
-    pub fn connections(&self, (protocol, port): (Protocol, u16)) -> Option<u64> {
+    pub fn connections(&self, protocol: Protocol, port: u16) -> Option<u64> {
         self.0.get(&Frontend::Port(protocol, port).chain()).copied()
     }
 }

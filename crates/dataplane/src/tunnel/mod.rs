@@ -48,10 +48,12 @@ impl Tunnel {
 
     /// Adopts the existing tunnel if it matches, even from a previous agent, and otherwise replaces it. `old` comes from the last pass.
     pub(crate) fn ensure(
-        (prefix, userspace_tunnel): (Prefix, &UserspaceTunnel),
+        prefix: Prefix,
+        userspace_tunnel: &UserspaceTunnel,
         host: &Netns,
         old: Option<Self>,
-        (desired, config): (&DesiredState, &TunnelConfig),
+        desired: &DesiredState,
+        config: &TunnelConfig,
         report: &mut Report,
     ) -> Result<Self, Error> {
         let (namespace, created) = Netns::ensure(&prefix.tunnel())?;
@@ -68,7 +70,7 @@ impl Tunnel {
             Some(backend) => backend,
             None => {
                 report.record_addition("WireGuard");
-                Backend::start((host, &namespace, &prefix.tunnel()), &identity, config.mtu, userspace_tunnel)?
+                Backend::start(host, &namespace, &prefix.tunnel(), &identity, config.mtu, userspace_tunnel)?
             }
         };
         let mut tunnel = Self { namespace, backend, identity };
@@ -111,7 +113,9 @@ impl Backend {
 
     /// Creates the tunnel device. Prefers the kernel's WireGuard.
     fn start(
-        (host, namespace, name): (&Netns, &Netns, &str),
+        host: &Netns,
+        namespace: &Netns,
+        name: &str,
         identity: &TunnelIdentity,
         mtu: u32,
         userspace_tunnel: &UserspaceTunnel,

@@ -25,7 +25,7 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
 }
 
 /// Returns whether a datagram arrives. The link is local, so a short timeout suffices.
-pub(crate) fn reaches((sender, from): (&Netns, IpAddr), (receiver, to): (&Netns, SocketAddr)) -> bool {
+pub(crate) fn reaches(sender: &Netns, from: IpAddr, receiver: &Netns, to: SocketAddr) -> bool {
     let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
     let (ours, theirs) = (open(sender, (from, 0).into()), open(receiver, to));
     theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
@@ -66,7 +66,7 @@ fn forged_packets_are_dropped() {
     let foreign = IpAddr::from([192, 0, 2, 2]);
     let gets_in = |sender: IpAddr, to: Ipv4Addr, port: u16| {
         let receiver = if to == BEHIND { &behind } else { &host };
-        reaches((&other, sender), (receiver, (to, port).into()))
+        reaches(&other, sender, receiver, (to, port).into())
     };
     let paths = [
         ("through the mesh device", foreign, INNER, 80),

@@ -60,7 +60,7 @@ fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
 #[test]
 fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     let (mut bed, one, two) = dual_stack_testbed();
-    let is_reached = || crate::forged::reaches((&one, v6(3).into()), (&two, (v6(4), 80).into()));
+    let is_reached = || crate::forged::reaches(&one, v6(3).into(), &two, (v6(4), 80).into());
     assert!(!is_reached(), "tasks reach each other on the ingress network");
     let overlay = |node| DesiredState { mesh: None, ..dual(node) };
     for (node, plane) in (1..).zip(&mut bed.planes) {

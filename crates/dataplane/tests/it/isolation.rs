@@ -50,7 +50,7 @@ fn containers_are_confined_and_machines_behind_a_bridge_are_not() {
         ("from the ingress network to a new bridge", &task, &new, 80, false),
         ("from a machine to a task's gateway address", &lan, &gateway, 80, false),
     ] {
-        assert_eq!(reaches((sender, *from), (receiver, (*to, port).into())), is_open, "{path}");
+        assert_eq!(reaches(sender, *from, receiver, (*to, port).into()), is_open, "{path}");
     }
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
 }

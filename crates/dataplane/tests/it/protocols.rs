@@ -198,7 +198,7 @@ fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
     let send = |from, to| socket_in(&client, from).send_to(b"?", (Ipv4Addr::new(198, 51, 100, 1), to)).expect("a route");
     let counts = || {
         let counters = host.enter(|| PortCounters::observe(prefix)).expect("the counters");
-        [5353, 5354].map(|port| counters.connections((Protocol::Udp, port)))
+        [5353, 5354].map(|port| counters.connections(Protocol::Udp, port))
     };
     publish(&[5353], &[ONE]);
     send(4000, 5353);

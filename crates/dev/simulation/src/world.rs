@@ -139,7 +139,7 @@ impl World {
         let addresses = Addresses::default();
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
-        let hosts = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, (&net, &oracle, &addresses), dir)).collect();
+        let hosts = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
@@ -521,7 +521,7 @@ impl World {
 }
 
 impl Host {
-    fn new(host_index: usize, bug: Option<Bug>, rng: &mut Rng, (net, oracle, addresses): (&Net, &Oracle, &Addresses), dir: &Path) -> Self {
+    fn new(host_index: usize, bug: Option<Bug>, rng: &mut Rng, net: &Net, oracle: &Oracle, addresses: &Addresses, dir: &Path) -> Self {
         let host_dir = dir.join(host_index.to_string());
         std::fs::create_dir_all(&host_dir).expect("a directory");
         let role = |host_index| if host_index < INITIAL_MANAGERS { Role::Manager } else { Role::Worker };
