@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use crate::desired::{DesiredState, Family, Mesh, Network};
 use crate::devices::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
-use crate::devices::mesh;
 use crate::devices::netns::Netns;
 use crate::devices::routes::{Devices, ensure_entries};
 use crate::devices::vxlan::Device;
 use crate::error::{Error, chain};
+use crate::mesh;
 use crate::names::{Prefix, TUNNEL, VXLAN};
 use crate::netfilter::isolation::Isolation;
 use crate::netfilter::load_balancer::{mesh_table, network_table};

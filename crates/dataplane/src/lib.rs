@@ -20,6 +20,7 @@ pub mod dns;
 mod error;
 mod features;
 mod links;
+mod mesh;
 mod names;
 mod netfilter;
 mod netlink;

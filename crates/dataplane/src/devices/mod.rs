@@ -4,7 +4,6 @@ pub(crate) mod desired_entries;
 pub(crate) mod entry_text;
 pub(crate) mod fwmark_rules;
 pub(crate) mod kernel;
-pub(crate) mod mesh;
 pub(crate) mod netns;
 pub(crate) mod reply_routes;
 pub(crate) mod routes;
