@@ -30,6 +30,7 @@ mod service_status;
 mod task_reports;
 
 // Indexes and definitions that the stages share.
+mod accounting;
 mod constraint;
 mod defaults;
 mod dirty_set;

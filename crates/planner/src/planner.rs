@@ -1,7 +1,8 @@
 //! Maintains the planner's indexes from state events, and runs the stages of a pass in order.
 
 use crate::{
-    allocator::{addresses, networks, quarantine::AddressQuarantine},
+    accounting::{loads::Loads, quarantine::AddressQuarantine},
+    allocator::{addresses, networks},
     attachments::reap_attachments,
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
@@ -11,7 +12,6 @@ use crate::{
     planning_pass::PlanningPass,
     predicates::is_drained,
     scheduler::{
-        loads::Loads,
         schedule,
         swaps::{find_swaps, is_handover_blocked},
     },

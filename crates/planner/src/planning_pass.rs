@@ -1,10 +1,12 @@
 //! Collects the decisions of one pass as drafts on top of the state, and turns them into changes.
 
 use crate::{
-    allocator::allocations::{Allocations, network_changes},
+    accounting::{
+        allocations::{Allocations, network_changes},
+        loads::Loads,
+    },
     dirty_set::DirtySet,
     predicates::{is_on_node, is_unplaced},
-    scheduler::loads::Loads,
     slots::{ServiceView, SlotKey},
     template::{Template, Templates},
 };

@@ -3,7 +3,7 @@
 //! A task gets its addresses before it gets its node, and holds them until it ends. The search for a free address starts after the
 //! network's cursor, so a released address is reused late. Quarantined addresses come last. Nodes use no addresses.
 
-use super::quarantine::is_quarantined;
+use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
 use ipnet::IpNet;
 use std::{

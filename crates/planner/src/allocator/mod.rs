@@ -3,7 +3,5 @@
 //! The state indexes the holder of every address and ingress port, and rejects a batch that adds a second holder.
 
 pub(crate) mod addresses;
-pub(crate) mod allocations;
 pub(crate) mod endpoints;
 pub(crate) mod networks;
-pub(crate) mod quarantine;

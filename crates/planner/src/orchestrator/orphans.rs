@@ -3,10 +3,10 @@
 
 use super::service_pass::ServicePass;
 use crate::{
+    accounting::resources::GenericUsage,
     commands::{NODE_DELETED, orphaned_status},
     defaults::ORPHANED_AFTER,
     predicates::{ENFORCER_MESSAGE, is_desired, is_on_node, is_ready},
-    scheduler::resources::GenericUsage,
     slots::SlotKey,
     template::{Templates, violates_own_placement},
 };

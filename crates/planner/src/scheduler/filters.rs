@@ -1,6 +1,6 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
-use super::loads::{Loads, NodeLoad};
+use crate::accounting::loads::{Loads, NodeLoad};
 use crate::{predicates::is_ready, template::Template};
 use swarm_state::{Node, State};
 use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId};

@@ -4,9 +4,7 @@
 //! has given it its addresses.
 
 pub(crate) mod filters;
-pub(crate) mod loads;
 mod rank;
-pub(crate) mod resources;
 mod spread;
 pub(crate) mod standalone;
 pub(crate) mod swaps;

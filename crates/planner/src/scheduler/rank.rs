@@ -1,9 +1,7 @@
 //! Ranks nodes by recent failures, then by the tasks of the service, then by all tasks.
 
-use super::{
-    filters::{FilterFailures, PlacementRequest},
-    loads::{LoadKey, Loads, OrderedNode},
-};
+use super::filters::{FilterFailures, PlacementRequest};
+use crate::accounting::loads::{LoadKey, Loads, OrderedNode};
 use std::{
     cmp::Reverse,
     collections::{BTreeSet, BinaryHeap},

@@ -3,9 +3,9 @@
 
 use super::{
     filters::{FilterFailures, PlacementRequest},
-    loads::Loads,
     rank::{NodeChoice, Rank, next_in_heap},
 };
+use crate::accounting::loads::Loads;
 use crate::constraint::SpreadKey;
 use std::{
     cmp::Reverse,

@@ -2,9 +2,9 @@
 
 use super::{
     filters::{FilterFailures, PlacementRequest},
-    loads::Loads,
     rank::NodeQueue,
 };
+use crate::accounting::loads::Loads;
 use crate::{
     constraint::{ConstraintError, parse_constraints},
     template::{Template, Templates},

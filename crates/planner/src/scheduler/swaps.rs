@@ -3,7 +3,8 @@
 //! Two services on one node may swap host ports, or CPU for memory. Neither new task fits when only its own predecessor stops, so both
 //! updates would wait forever. This module finds the new tasks that fit when all their predecessors stop together.
 
-use super::{filters::PlacementRequest, loads::Loads};
+use super::filters::PlacementRequest;
+use crate::accounting::loads::Loads;
 use crate::{
     predicates::{awaits_handover, is_unschedulable, task_to_replace},
     slots::ServiceView,

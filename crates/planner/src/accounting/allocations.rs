@@ -12,13 +12,13 @@ use swarm_types::{NetworkId, PortProtocol};
 /// The addresses and ports that one pass has allocated in addition to those in the state.
 #[derive(Debug, Default)]
 pub(crate) struct Allocations {
-    pub(super) addresses: BTreeSet<(NetworkId, IpAddr)>,
-    pub(super) ports: BTreeSet<(PortProtocol, u32)>,
-    pub(super) cursors: BTreeMap<NetworkId, Vec<IpAddr>>,
+    pub(crate) addresses: BTreeSet<(NetworkId, IpAddr)>,
+    pub(crate) ports: BTreeSet<(PortProtocol, u32)>,
+    pub(crate) cursors: BTreeMap<NetworkId, Vec<IpAddr>>,
     /// The new quarantine list of each network whose stored list is incomplete.
     pub(crate) quarantined: BTreeMap<NetworkId, QuarantineList>,
     /// The networks without a free address, each with its error message.
-    pub(super) exhausted: BTreeMap<NetworkId, String>,
+    pub(crate) exhausted: BTreeMap<NetworkId, String>,
 }
 
 /// Returns the changes that store the new cursors and quarantine lists.
