@@ -2,8 +2,8 @@
 
 use crate::{
     engine::Engine,
+    kernel::Kernel,
     net::Connector,
-    networks::Kernel,
     topology::{identity, node_id},
 };
 use axum::body::Body;

@@ -2,6 +2,7 @@
 
 mod convergence;
 mod faults;
+mod networks;
 
 use crate::{
     agent::{self, PersistedState},
@@ -11,9 +12,9 @@ use crate::{
     disk::{Disk, GOOD_SYNC_MS},
     engine::{Addresses, Engine},
     intruder::{self, Intruder},
+    kernel::Kernel,
     manager::{self, ManagerSetup, RunningManager},
     net::Net,
-    networks::Kernel,
     operator::Operator,
     oracle::Oracle,
     process::Process,

@@ -1,54 +1,15 @@
-//! Simulates each host's dataplane, and compares the agents' network tables with tables derived independently from the state.
+//! Compares the agents' network tables with tables derived independently from the state.
 
-use crate::{topology::node_id, world::World};
+use super::World;
+use crate::topology::node_id;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
+    sync::Arc,
 };
-use swarm_agent::network::NetworkConfig;
-use swarm_protocol::{Generation, NetworkView};
+use swarm_protocol::NetworkView;
 use swarm_state::{Service, State, Task};
 use swarm_types::{NetworkId, NodeId, PublishMode, ServiceId, TaskId, TaskState};
-use tokio::sync::watch;
-
-const APPLY_MS_MAX: u64 = 40;
-
-/// A host's routes and rules. They survive an agent crash but not a power failure.
-#[derive(Clone, Default)]
-pub(crate) struct Kernel(Arc<Mutex<NetworkView>>);
-
-impl Kernel {
-    fn view(&self) -> NetworkView {
-        self.0.lock().expect("the lock is not poisoned").clone()
-    }
-
-    pub(crate) fn lose_power(&self) {
-        *self.0.lock().expect("the lock is not poisoned") = NetworkView::default();
-    }
-
-    /// Applies each config after a random delay and confirms its generation.
-    pub(crate) async fn follow(self, mut network_config: watch::Receiver<NetworkConfig>, applied_generation: watch::Sender<Generation>) {
-        loop {
-            let member = network_config.borrow_and_update().member().cloned();
-            if let Some(member) = member {
-                tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX))).await;
-                *self.0.lock().expect("the lock is not poisoned") = member.view;
-                applied_generation.send_replace(member.generation);
-            }
-            if network_config.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Whether new connections may go to the task from here.
-    fn routes_to(&self, task: TaskId) -> bool {
-        let view = self.0.lock().expect("the lock is not poisoned");
-        view.tables.values().any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
-    }
-}
 
 /// The compared parts of a network table. Names are omitted.
 #[derive(Debug, Default, PartialEq)]

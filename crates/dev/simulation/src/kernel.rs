@@ -1,0 +1,47 @@
+//! Simulates each host's dataplane.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use swarm_agent::network::NetworkConfig;
+use swarm_protocol::{Generation, NetworkView};
+use swarm_types::TaskId;
+use tokio::sync::watch;
+
+const APPLY_MS_MAX: u64 = 40;
+
+/// A host's routes and rules. They survive an agent crash but not a power failure.
+#[derive(Clone, Default)]
+pub(crate) struct Kernel(Arc<Mutex<NetworkView>>);
+
+impl Kernel {
+    pub(crate) fn view(&self) -> NetworkView {
+        self.0.lock().expect("the lock is not poisoned").clone()
+    }
+
+    pub(crate) fn lose_power(&self) {
+        *self.0.lock().expect("the lock is not poisoned") = NetworkView::default();
+    }
+
+    /// Applies each config after a random delay and confirms its generation.
+    pub(crate) async fn follow(self, mut network_config: watch::Receiver<NetworkConfig>, applied_generation: watch::Sender<Generation>) {
+        loop {
+            let member = network_config.borrow_and_update().member().cloned();
+            if let Some(member) = member {
+                tokio::time::sleep(Duration::from_millis(rand::random_range(1..APPLY_MS_MAX))).await;
+                *self.0.lock().expect("the lock is not poisoned") = member.view;
+                applied_generation.send_replace(member.generation);
+            }
+            if network_config.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Whether new connections may go to the task from here.
+    pub(crate) fn routes_to(&self, task: TaskId) -> bool {
+        let view = self.0.lock().expect("the lock is not poisoned");
+        view.tables.values().any(|table| table.endpoints.get(&task).is_some_and(|endpoint| endpoint.in_service))
+    }
+}
