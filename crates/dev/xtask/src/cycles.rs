@@ -1,114 +1,68 @@
-//! Finds import cycles between the files of a crate.
+//! Finds import cycles between the files of a crate, and between its top-level modules.
 //!
 //! A file imports the file that defines an item, however many re-exports lie between them. `mod` and `pub use` alone import nothing.
 
-use crate::source::RustFile;
+use crate::modules::{Module, Modules, defining_module};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A type and its one or two helpers may refer to each other. A reader cannot follow a larger cycle.
 const CYCLE_FILES_MAX: usize = 3;
 
-/// The segments of a Rust path.
-type ItemPath<'a> = Vec<&'a str>;
-/// Modules by their file path without `.rs` and `/mod.rs`. The root of a crate is its `src` directory.
-type Modules<'a> = BTreeMap<&'a str, Module<'a>>;
+/// For each module, the other modules that it imports.
+type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-#[derive(Default)]
-struct Module<'a> {
-    definitions: BTreeSet<&'a str>,
-    /// The names that `use` binds, with their targets. A glob has the name `*`.
-    aliases: Vec<(&'a str, ItemPath<'a>)>,
-    references: BTreeSet<ItemPath<'a>>,
-}
-
-pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
-    let sources = files.iter().filter(|file| file.path.contains("/src/"));
-    let modules: Modules = sources.map(|file| (module_name(&file.path), parse_module(file.without_tests()))).collect();
-    let imports_of = |name, module: &Module| module.references.iter().filter_map(|path| resolve(&modules, name, path, 0)).collect();
-    let imports: BTreeMap<_, BTreeSet<_>> = modules.iter().map(|(name, module)| (*name, imports_of(*name, module))).collect();
-    let reachable: BTreeMap<_, _> = imports.keys().map(|name| (*name, reachable_from(&imports, name))).collect();
-    let cycle_of = |name: &&str| reachable[name].iter().copied().filter(|other| reachable[other].contains(name)).collect();
-    let cycles: BTreeSet<BTreeSet<&str>> = imports.keys().map(cycle_of).collect();
-    let describe = |cycle: &BTreeSet<&str>| {
-        let targets = |name: &str| imports[name].intersection(cycle).copied().filter(|other| *other != name).collect::<Vec<_>>().join(" ");
-        let edges: String = cycle.iter().map(|name| format!("\n  {name} -> {}", targets(name))).collect();
-        format!("import cycle of {} files, at most {CYCLE_FILES_MAX}:{edges}", cycle.len())
+pub(crate) fn check(modules: &Modules<'_>) -> Vec<String> {
+    let imports_of = |name, module: &Module| {
+        module.references.iter().filter_map(|path| defining_module(modules, name, path)).filter(|other| *other != name).collect()
     };
-    cycles.iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX).map(describe).collect()
+    let imports: Imports = modules.iter().map(|(name, module)| (*name, imports_of(*name, module))).collect();
+    let mut violations = Vec::new();
+    for cycle in find_cycles(&imports).iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX) {
+        let edges = describe_imports(&imports, |from, to| cycle.contains(from) && cycle.contains(to));
+        violations.push(format!("import cycle of {} files, at most {CYCLE_FILES_MAX}:{edges}", cycle.len()));
+    }
+    let is_folder = |top: &&str| modules.keys().any(|name| name != top && top_level_module(name) == Some(top));
+    for cycle in find_cycles(&top_level_imports(&imports)).iter().filter(|cycle| cycle.iter().any(is_folder)) {
+        let is_in_cycle = |name: &str| top_level_module(name).is_some_and(|top| cycle.contains(top));
+        let edges =
+            describe_imports(&imports, |from, to| is_in_cycle(from) && is_in_cycle(to) && top_level_module(from) != top_level_module(to));
+        violations.push(format!("import cycle between the top-level modules {}:{edges}", Vec::from_iter(cycle.iter().copied()).join(", ")));
+    }
+    violations
 }
 
-fn module_name(path: &str) -> &str {
-    ["/mod.rs", "/lib.rs", ".rs"].iter().find_map(|suffix| path.strip_suffix(suffix)).unwrap_or(path)
+/// Returns `agent/src/network` for `agent/src/network/driver/state`, and `None` for the root of a crate.
+fn top_level_module(name: &str) -> Option<&str> {
+    let start = name.find("/src/")? + "/src/".len();
+    let top = name[start..].find('/').map_or(name, |length| &name[..start + length]);
+    (&top[start..] != "main").then_some(top)
 }
 
-fn parse_module(tokens: &[String]) -> Module<'_> {
-    let tokens: Vec<_> = tokens.iter().map(String::as_str).collect();
-    let mut module = Module::default();
-    let mut rest = &tokens[..];
-    while !rest.is_empty() {
-        let before = &tokens[..tokens.len() - rest.len()];
-        let paths = take_paths(&mut rest, Vec::new());
-        if before.ends_with(&["use"]) {
-            module.aliases.extend(paths.clone());
-        }
-        match before {
-            [.., "struct" | "enum" | "trait" | "type" | "fn" | "const" | "static"] => module.definitions.extend(paths.iter().map(|p| p.0)),
-            [.., "pub" | ")", "use"] | [.., "."] => {}
-            _ => module.references.extend(paths.into_iter().map(|(_, path)| path)),
-        }
+fn top_level_imports<'a>(imports: &Imports<'a>) -> Imports<'a> {
+    let mut merged = Imports::new();
+    for (name, targets) in imports {
+        let Some(top) = top_level_module(name) else { continue };
+        merged.entry(top).or_default().extend(targets.iter().filter_map(|target| top_level_module(target)).filter(|other| *other != top));
     }
-    module
+    merged
 }
 
-/// Consumes one path or `use` tree, and returns each leaf with the name that it binds.
-fn take_paths<'a>(rest: &mut &[&'a str], mut path: ItemPath<'a>) -> Vec<(&'a str, ItemPath<'a>)> {
-    let Some(&first) = rest.split_off_first() else { return Vec::new() };
-    if first == "{" && !path.is_empty() {
-        let mut leaves = Vec::new();
-        while rest.first().is_some_and(|token| *token != "}") {
-            leaves.extend(take_paths(rest, path.clone()));
-            *rest = rest.strip_prefix(&[","]).unwrap_or(rest);
-        }
-        rest.split_off_first();
-        return leaves;
-    }
-    if first != "self" || path.is_empty() {
-        path.push(first);
-    }
-    if let Some(tail) = rest.strip_prefix(&[":", ":"]) {
-        *rest = tail;
-        return take_paths(rest, path);
-    }
-    let mut name = path[path.len() - 1];
-    if let ["as", alias, tail @ ..] = rest {
-        (name, *rest) = (alias, tail);
-    }
-    vec![(name, path)]
+/// Returns the largest sets of modules in which each one leads to all others.
+fn find_cycles<'a>(imports: &Imports<'a>) -> BTreeSet<BTreeSet<&'a str>> {
+    let reachable: Imports = imports.keys().map(|name| (*name, reachable_from(imports, name))).collect();
+    let cycle_of = |name: &&str| reachable[name].iter().copied().filter(|other| reachable[other].contains(name)).collect::<BTreeSet<_>>();
+    imports.keys().map(cycle_of).filter(|cycle| !cycle.is_empty()).collect()
 }
 
-/// Returns the module that defines the item at `path`. Modules themselves and the items of other crates yield `None`.
-fn resolve<'a>(modules: &Modules<'a>, from: &str, path: &[&str], aliases_followed: usize) -> Option<&'a str> {
-    let (&first, rest) = path.split_first()?;
-    let child = format!("{from}/{first}");
-    let next = match first {
-        "crate" => Some(&from[..from.find("/src")? + "/src".len()]),
-        "super" => Some(from.rsplit_once('/')?.0),
-        "self" => Some(from),
-        _ => (!rest.is_empty() && modules.contains_key(&*child)).then_some(&*child),
+fn describe_imports(imports: &Imports<'_>, is_shown: impl Fn(&str, &str) -> bool) -> String {
+    let describe = |(from, targets): (&&str, &BTreeSet<&str>)| {
+        let shown: Vec<_> = targets.iter().copied().filter(|to| is_shown(from, to)).collect();
+        (!shown.is_empty()).then(|| format!("\n  {from} -> {}", shown.join(" ")))
     };
-    if let Some(next) = next {
-        return resolve(modules, next, rest, aliases_followed);
-    }
-    let (name, module) = modules.get_key_value(from).or_else(|| modules.get_key_value(&*format!("{from}/main")))?;
-    // Glob imports can lead in a circle.
-    let aliases = module.aliases.iter().filter(|(alias, _)| (*alias == first || *alias == "*") && aliases_followed < 4);
-    let mut targets =
-        aliases.map(|(alias, target)| if *alias == "*" { [&target[..target.len() - 1], path].concat() } else { [target, rest].concat() });
-    let imported = targets.find_map(|target| resolve(modules, from, &target, aliases_followed + 1));
-    imported.or(module.definitions.contains(first).then_some(name))
+    imports.iter().filter_map(describe).collect()
 }
 
-fn reachable_from<'a>(imports: &BTreeMap<&'a str, BTreeSet<&'a str>>, start: &'a str) -> BTreeSet<&'a str> {
+fn reachable_from<'a>(imports: &Imports<'a>, start: &'a str) -> BTreeSet<&'a str> {
     let (mut reachable, mut stack) = (BTreeSet::new(), vec![start]);
     while let Some(name) = stack.pop() {
         stack.extend(imports[name].iter().filter(|import| reachable.insert(**import)));
@@ -119,25 +73,49 @@ fn reachable_from<'a>(imports: &BTreeMap<&'a str, BTreeSet<&'a str>>, start: &'a
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{modules::parse_modules, source::RustFile};
 
-    fn count(last: &str) -> usize {
+    fn violations(files: &[(&str, &str)]) -> Vec<String> {
+        let files: Vec<_> = files.iter().map(|(path, text)| RustFile::parse(path, text).unwrap()).collect();
+        check(&parse_modules(&files))
+    }
+
+    fn count_in_chain(last: &str) -> usize {
         let files = [
-            ("x/src/lib.rs", "mod a; mod b; mod c; pub use a::*; pub use b::B as Renamed;"),
+            ("x/src/lib.rs", "mod a; mod b; mod c; mod d; pub use a::*; pub use b::B as Renamed;"),
             ("x/src/a.rs", "use crate::Renamed; struct A;"),
             ("x/src/b.rs", "use crate::{c::{self}}; struct B(c::C);"),
-            ("x/src/c/mod.rs", "mod d; struct C(d::D);"),
-            ("x/src/c/d.rs", last),
+            ("x/src/c.rs", "struct C(super::d::D);"),
+            ("x/src/d.rs", last),
         ];
-        check(&files.map(|(path, text)| RustFile::parse(path, text).unwrap())).len()
+        violations(&files).len()
     }
 
     #[test]
     fn a_cycle_of_four_files_is_found_through_re_exports() {
-        assert_eq!(count("struct D(super::super::A);"), 1);
+        assert_eq!(count_in_chain("struct D(super::A);"), 1);
     }
 
     #[test]
     fn a_cycle_of_three_files_and_imports_of_tests_are_allowed() {
-        assert_eq!(count("struct D(crate::b::B); mod tests { use crate::A; }"), 0);
+        assert_eq!(count_in_chain("struct D(crate::b::B); mod tests { use crate::A; }"), 0);
+    }
+
+    #[test]
+    fn a_cycle_through_a_folder_is_found_although_no_file_is_in_a_cycle() {
+        let files = [
+            ("x/src/a.rs", "struct A(crate::b::low::Low);"),
+            ("x/src/b/mod.rs", "mod high; mod low;"),
+            ("x/src/b/high.rs", "struct High(crate::a::A, super::low::Low);"),
+            ("x/src/b/low.rs", "struct Low;"),
+        ];
+        let expected = "import cycle between the top-level modules x/src/a, x/src/b:\n  x/src/a -> x/src/b/low\n  x/src/b/high -> x/src/a";
+        assert_eq!(violations(&files), [expected]);
+    }
+
+    #[test]
+    fn a_file_of_tests_makes_no_folder() {
+        let files = [("x/src/a.rs", "struct A(crate::b::B);"), ("x/src/b.rs", "struct B(crate::a::A);"), ("x/src/b/tests.rs", "")];
+        assert_eq!(violations(&files).len(), 0);
     }
 }

@@ -4,14 +4,16 @@
 
 mod arrows;
 mod cycles;
+mod modules;
 mod protocol;
 mod source;
 mod tidy;
+mod tuples;
 mod words;
 
 use anyhow::{Result, bail, ensure};
 
-const CHECKS: [&str; 5] = ["arrows", "tidy", "cycles", "words", "protocol"];
+const CHECKS: [&str; 6] = ["arrows", "tidy", "cycles", "words", "protocol", "tuples"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
@@ -22,14 +24,16 @@ fn main() -> Result<()> {
 
 fn run_checks(names: &[&str]) -> Result<()> {
     let files = source::rust_files()?;
+    let modules = modules::parse_modules(&files);
     let mut violations = Vec::new();
     for name in names {
         violations.extend(match *name {
             "arrows" => arrows::check()?,
-            "tidy" => tidy::check()?,
-            "cycles" => cycles::check(&files),
+            "tidy" => tidy::check(&files, &modules)?,
+            "cycles" => cycles::check(&modules),
             "words" => words::check(&files),
             "protocol" => protocol::check(&files),
+            "tuples" => tuples::check(&files),
             _ => bail!("usage: xtask [{}]", CHECKS.join(" | ")),
         });
     }
@@ -40,7 +44,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_tree_has_no_cycles_banned_words_or_protocol_literals() {
-        super::run_checks(&["cycles", "words", "protocol"]).unwrap();
+    fn the_sources_pass_all_checks() {
+        super::run_checks(&["tidy", "cycles", "words", "protocol", "tuples"]).unwrap();
     }
 }

@@ -1,7 +1,15 @@
-//! Rejects files that are too long, mark unfinished work, or name a particular development machine.
+//! Rejects files, folders and types that are too large, marks of unfinished work, and names of a particular development machine.
 
-use crate::source::{is_test, text_files};
+use crate::modules::{Modules, defining_module};
+use crate::source::{RustFile, is_test, text_files};
 use anyhow::Result;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A folder with more Rust files than this hides a concept that needs a folder of its own.
+const FOLDER_FILES_MAX: usize = 20;
+
+/// A type with inherent `impl` blocks in more files than this, not counting tests, must be split.
+const IMPL_FILES_MAX: usize = 4;
 
 /// A source file with more lines than this, not counting its tests, must be split.
 const LINES_MAX: usize = 800;
@@ -18,9 +26,37 @@ const FOREIGN: &[&str] = &[
     concat!("registry.npmjs", ".org"),
 ];
 
-pub(crate) fn check() -> Result<Vec<String>> {
-    let files = text_files()?;
-    Ok(files.iter().filter(|(path, _)| !path.ends_with("Cargo.lock")).flat_map(|(path, text)| violations_of(path, text)).collect())
+pub(crate) fn check(files: &[RustFile], modules: &Modules<'_>) -> Result<Vec<String>> {
+    let texts = text_files()?;
+    let in_texts = texts.iter().filter(|(path, _)| !path.ends_with("Cargo.lock")).flat_map(|(path, text)| violations_of(path, text));
+    Ok(in_texts.chain(large_folders(files)).chain(scattered_types(modules)).collect())
+}
+
+fn large_folders(files: &[RustFile]) -> Vec<String> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for (folder, _) in files.iter().filter_map(|file| file.path.rsplit_once('/')) {
+        *counts.entry(folder).or_default() += 1;
+    }
+    counts.retain(|_, count| *count > FOLDER_FILES_MAX);
+    counts.iter().map(|(folder, count)| format!("{folder}: {count} Rust files, at most {FOLDER_FILES_MAX}")).collect()
+}
+
+fn scattered_types(modules: &Modules<'_>) -> Vec<String> {
+    let mut files_by_type = BTreeMap::<_, BTreeSet<&str>>::new();
+    for (name, module) in modules {
+        for path in &module.inherent_impls {
+            if let Some(definition) = defining_module(modules, name, path).zip(path.last()) {
+                files_by_type.entry(definition).or_default().insert(name);
+            }
+        }
+    }
+    let mut violations = Vec::new();
+    for ((module, name), files) in files_by_type.into_iter().filter(|(_, files)| files.len() > IMPL_FILES_MAX) {
+        let count = files.len();
+        let files = Vec::from_iter(files).join(" ");
+        violations.push(format!("{module}: {name} has impl blocks in {count} files, at most {IMPL_FILES_MAX}: {files}"));
+    }
+    violations
 }
 
 fn violations_of(path: &str, text: &str) -> Vec<String> {
@@ -65,10 +101,32 @@ fn lines_without_tests(text: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::modules::parse_modules;
+
+    fn numbered_files(count: usize, text: &str) -> Vec<RustFile> {
+        (0..count).map(|index| RustFile::parse(&format!("x/src/f{index}.rs"), text).unwrap()).collect()
+    }
 
     #[test]
-    fn the_tree_is_tidy() {
-        assert_eq!(check().unwrap(), Vec::<String>::new());
+    fn a_folder_with_too_many_files_is_found() {
+        let mut files = numbered_files(FOLDER_FILES_MAX, "");
+        files.push(RustFile::parse("x/src/below/a.rs", "").unwrap());
+        assert_eq!(large_folders(&files).len(), 0);
+        assert_eq!(large_folders(&numbered_files(FOLDER_FILES_MAX + 1, "")), ["x/src: 21 Rust files, at most 20"]);
+    }
+
+    #[test]
+    fn only_inherent_impls_of_one_type_count() {
+        let count = |other_files, text| {
+            let mut files = numbered_files(other_files, text);
+            files.push(RustFile::parse("x/src/lib.rs", "struct A; impl A {}").unwrap());
+            scattered_types(&parse_modules(&files)).len()
+        };
+        assert_eq!(count(IMPL_FILES_MAX, "use super::A; impl A {}"), 1);
+        assert_eq!(count(IMPL_FILES_MAX, "impl<F: for<'a> Fn() -> B<'a>> crate::A<F> where F: Send {}"), 1);
+        assert_eq!(count(IMPL_FILES_MAX - 1, "use super::A; impl A {} impl A {}"), 0);
+        assert_eq!(count(IMPL_FILES_MAX, "use super::A; impl From<u8> for A {} fn f() -> impl A {} mod tests { impl A {} }"), 0);
+        assert_eq!(count(IMPL_FILES_MAX, "struct A; impl A {}"), 0);
     }
 
     #[test]
