@@ -8,6 +8,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
 };
+use swarm_files::{Durability, FileMode, replace_file};
 use swarm_pki::CertStore;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 
@@ -53,8 +54,7 @@ impl Paths {
 
     /// Makes the manager force a new cluster at its next start. The manager must be stopped.
     pub(crate) fn mark_new_cluster(&self) -> io::Result<()> {
-        fs::File::create(self.manager.path().join(FORCE_NEW_CLUSTER_MARKER))?.sync_all()?;
-        fs::File::open(self.manager.path())?.sync_all()
+        replace_file(&self.manager.path().join(FORCE_NEW_CLUSTER_MARKER), &[], FileMode::Umask, Durability::Synced)
     }
 
     /// See [`ManagerDir::discard`].

@@ -9,6 +9,7 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
+use swarm_files::{rename_durably, sync_dir};
 use swarm_pki::CertStore;
 use swarm_protocol::EPOCH_FILE;
 use swarm_types::Finding;
@@ -61,9 +62,8 @@ impl ManagerDir {
             copy_durably(&entry.path(), &copies.dir().join(entry.file_name()))?;
         }
         ignore_not_found(copy_durably(&self.state_dir.join(RECORD_FILE), &unfinished.join(RECORD_FILE)))?;
-        [copies.dir(), &unfinished].into_iter().try_for_each(sync)?;
-        fs::rename(&unfinished, staged)?;
-        sync(&self.state_dir)
+        [copies.dir(), &unfinished].into_iter().try_for_each(sync_dir)?;
+        rename_durably(&unfinished, &staged)
     }
 
     /// Sets the state aside if [`Self::stage_identity`] has run, and otherwise deletes it. The manager must be stopped. A repeated call
@@ -74,12 +74,12 @@ impl ManagerDir {
             return ignore_not_found(fs::remove_dir_all(self.path())).map(drop);
         }
         ignore_not_found(fs::rename(self.path(), staged.join(NAME)))?;
-        sync(&staged)?;
+        sync_dir(&staged)?;
         let mut names = (1_u64..).map(|number| self.state_dir.join(format!("{SET_ASIDE_PREFIX}{number}")));
         let aside = names.find(|name| !name.exists()).expect("the numbers do not end");
         fs::rename(&staged, &aside)?;
         tracing::warn!(directory = %aside.display(), "the state of this host's former manager was set aside");
-        sync(&self.state_dir)
+        sync_dir(&self.state_dir)
     }
 
     /// Returns a warning for each state that was set aside.
@@ -100,11 +100,7 @@ impl ManagerDir {
 
 fn copy_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::copy(from, to)?;
-    sync(to)
-}
-
-fn sync(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    File::open(to)?.sync_all()
 }
 
 fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {

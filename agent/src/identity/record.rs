@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, Write as _},
+    fs,
+    io::{self, ErrorKind},
     net::{IpAddr, SocketAddr},
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
+use swarm_files::{Durability, FileMode, replace_file, sync_dir};
 use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
@@ -163,24 +163,11 @@ impl RecordFile {
 
     pub fn save(&self, record: &NodeRecord) -> Result<(), RecordError> {
         let text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
-        self.write_atomically(&text).map_err(|source| self.io_error("write", source))
+        replace_file(&self.path, &text, FileMode::Private, Durability::Synced).map_err(|source| self.io_error("write", source))
     }
 
     pub fn remove(&self) -> Result<(), RecordError> {
-        let removed = match fs::remove_file(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            other => other,
-        };
-        removed.and_then(|()| File::open(&self.dir)?.sync_all()).map_err(|source| self.io_error("remove", source))
-    }
-
-    fn write_atomically(&self, text: &[u8]) -> io::Result<()> {
-        let new = self.dir.join(format!(".{RECORD_FILE}.new"));
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text)?;
-        file.sync_all()?;
-        fs::rename(&new, &self.path)?;
-        File::open(&self.dir)?.sync_all()
+        swarm_files::remove_file(&self.path).and_then(|()| sync_dir(&self.dir)).map_err(|source| self.io_error("remove", source))
     }
 
     fn io_error(&self, verb: &'static str, source: io::Error) -> RecordError {

@@ -15,6 +15,7 @@ use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
 use std::{collections::BTreeMap, fs, io, path::PathBuf, sync::Mutex, time::Duration};
+use swarm_files::{Durability, FileMode, replace_file};
 use swarm_protocol::images::ImageName;
 use swarm_types::Timestamp;
 use tokio::io::AsyncBufReadExt as _;
@@ -100,9 +101,8 @@ impl TagTimes {
 
     async fn save(&self, content: Option<Vec<u8>>) -> io::Result<()> {
         let Some(content) = content else { return Ok(()) };
-        let temporary = self.path.with_extension("new");
-        tokio::fs::write(&temporary, content).await?;
-        tokio::fs::rename(temporary, &self.path).await
+        let path = self.path.clone();
+        tokio::task::spawn_blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await?
     }
 
     /// Runs forever.

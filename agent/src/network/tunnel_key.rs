@@ -2,12 +2,13 @@
 //! replicate only the public key.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, ErrorKind, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs::{self, DirBuilder},
+    io::{self, ErrorKind},
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 use swarm_dataplane::PrivateKey;
+use swarm_files::{Durability, FileMode, replace_file};
 
 pub(crate) const FILE: &str = "tunnel.key";
 const KEY_BYTES: usize = 32;
@@ -26,14 +27,7 @@ impl KeyFile {
 
     /// Removes the temporary file of an interrupted write. Must not run concurrently with a write.
     pub(crate) fn remove_temp_file(&self) -> io::Result<()> {
-        match fs::remove_file(self.temp_path()) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    fn temp_path(&self) -> PathBuf {
-        self.dir.join(format!(".{FILE}.new"))
+        swarm_files::remove_temp_file(&self.path)
     }
 
     pub(crate) fn load(&self) -> io::Result<Option<PrivateKey>> {
@@ -57,14 +51,7 @@ impl KeyFile {
         }
         let key = PrivateKey::random();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        // A leftover file may have other permissions.
-        self.remove_temp_file()?;
-        let new = self.temp_path();
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        file.write_all(&*zeroize::Zeroizing::new(key.to_bytes()))?;
-        file.sync_all()?;
-        fs::rename(&new, &self.path)?;
-        File::open(&self.dir)?.sync_all()?;
+        replace_file(&self.path, &*zeroize::Zeroizing::new(key.to_bytes()), FileMode::Private, Durability::Synced)?;
         Ok(key)
     }
 }

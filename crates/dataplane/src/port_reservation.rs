@@ -15,6 +15,7 @@ use std::path::PathBuf;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt};
 use serde::{Deserialize, Serialize};
+use swarm_files::{Durability, FileMode, replace_file};
 
 use crate::desired::{Family, Mesh, Protocol};
 use crate::devices::routes::unspecified;
@@ -120,9 +121,7 @@ impl PortReservations {
     fn save(&mut self) -> Result<(), String> {
         let Some((path, saved)) = self.record.as_mut().filter(|(_, saved)| *saved != self.owned) else { return Ok(()) };
         let write = || {
-            let temp_path = path.with_extension("new");
-            fs::write(&temp_path, serde_json::to_vec(&Vec::from_iter(&self.owned))?)?;
-            fs::rename(&temp_path, &*path)?;
+            replace_file(path, &serde_json::to_vec(&Vec::from_iter(&self.owned))?, FileMode::Umask, Durability::Unsynced)?;
             if self.owned.is_empty() { fs::remove_file(&*path) } else { Ok(()) }
         };
         write().map_err(|error: io::Error| format!("could not record the published ports in {}: {error}", path.display()))?;

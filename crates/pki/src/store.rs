@@ -2,11 +2,12 @@
 
 pub(crate) mod key_wrapping;
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use swarm_files::{Durability, FileMode, replace_file};
 use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, CredentialsError};
@@ -26,8 +27,6 @@ const KEY: &str = "swarm-node.key";
 /// Holds the new chain and key during a replacement.
 const STAGED: &str = "swarm-node.staged";
 
-const PUBLIC_MODE: u32 = 0o644;
-const SECRET_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 
 /// The possible first lines of the key, which follows the chain in the staged file.
@@ -158,7 +157,7 @@ impl CertStore {
     /// Replaces the root bundle atomically.
     pub fn save_roots(&self, roots: &RootBundle) -> Result<(), StoreError> {
         self.ensure_dir()?;
-        self.write_atomically(ROOTS, roots.pem().as_bytes(), PUBLIC_MODE)
+        write_atomically(&self.path(ROOTS), roots.pem(), FileMode::Public)
     }
 
     /// Replaces certificate and key atomically. A joining node saves the roots first, because the pair marks it as a member.
@@ -195,10 +194,10 @@ impl CertStore {
         match step {
             SaveStep::Stage => {
                 let both = Zeroizing::new([chain, "\n", self.key_for_disk(credentials)?.as_str()].concat());
-                self.write_atomically(STAGED, both.as_bytes(), SECRET_MODE)
+                write_atomically(&self.path(STAGED), &both, FileMode::Private)
             }
-            SaveStep::InstallKey => self.write_atomically(KEY, self.key_for_disk(credentials)?.as_bytes(), SECRET_MODE),
-            SaveStep::InstallCert => self.write_atomically(CERT, chain.as_bytes(), PUBLIC_MODE),
+            SaveStep::InstallKey => write_atomically(&self.path(KEY), &self.key_for_disk(credentials)?, FileMode::Private),
+            SaveStep::InstallCert => write_atomically(&self.path(CERT), chain, FileMode::Public),
             SaveStep::Unstage => {
                 let path = self.path(STAGED);
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
@@ -227,10 +226,6 @@ impl CertStore {
             (None, Some(_)) => Err(StoreError::Missing { path: cert_path }),
             (Some(_), None) => Err(StoreError::Missing { path: key_path }),
         }
-    }
-
-    fn write_atomically(&self, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
-        write_atomically(&self.dir, name, content, mode)
     }
 
     fn ensure_dir(&self) -> Result<(), StoreError> {
@@ -284,32 +279,12 @@ fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
     }
 }
 
-/// Writes a temporary file and renames it to `name`, durably.
-fn write_atomically(dir: &Path, name: &str, content: &[u8], mode: u32) -> Result<(), StoreError> {
-    let (path, new) = (dir.join(name), dir.join(format!(".{name}.new")));
-    // A file left by an interrupted call may have another mode.
-    remove_if_exists(&new)?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new).map_err(io_error("create", &new))?;
-    // Override the umask.
-    file.set_permissions(Permissions::from_mode(mode))
-        .and_then(|()| file.write_all(content))
-        .and_then(|()| file.sync_all())
-        .map_err(io_error("write", &new))?;
-    fs::rename(&new, &path).map_err(io_error("rename", &new))?;
-    sync_dir(dir)
+fn write_atomically(path: &Path, content: &str, mode: FileMode) -> Result<(), StoreError> {
+    replace_file(path, content.as_bytes(), mode, Durability::Synced).map_err(io_error("write", path))
 }
 
-fn remove_if_exists(path: &Path) -> Result<(), StoreError> {
-    match fs::remove_file(path) {
-        Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(io_error("remove", path)(source)),
-    }
-}
-
-/// Makes changes to a directory's entries durable.
 fn sync_dir(dir: &Path) -> Result<(), StoreError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error("sync", dir))
+    swarm_files::sync_dir(dir).map_err(io_error("sync", dir))
 }
 
 fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use swarm_files::{Durability, FileMode, replace_file};
 
 /// Subdirectories of the state directory.
 pub(crate) const LOG_DIR: &str = "log";
@@ -32,7 +33,7 @@ pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error
 
 /// Makes the entries of a directory (creations, renames, removals) durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync directory", dir))
+    swarm_files::sync_dir(dir).map_err(failed("sync directory", dir))
 }
 
 /// Durably creates a private directory and its parents, unless they exist.
@@ -70,10 +71,7 @@ pub(crate) fn create_private(path: &Path) -> Result<File, FileError> {
 
 /// Replaces a file atomically: after a crash it holds either the old or the new bytes.
 pub(crate) fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let temporary = path.with_extension("tmp");
-    let mut file = create_private(&temporary)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed("write", &temporary))?;
-    publish(&temporary, path)
+    replace_file(path, bytes, FileMode::Private, Durability::Synced).map_err(failed("write", path))
 }
 
 /// Fails unless `bytes` more fit on the disk. Writes and removes a probe file, because `statvfs` ignores quotas.
@@ -87,9 +85,5 @@ pub(crate) fn require_free_space(dir: &Path, bytes: usize) -> Result<(), FileErr
 
 /// Renames a finished and synced file to its final name, durably.
 pub(crate) fn publish(temporary: &Path, path: &Path) -> Result<(), FileError> {
-    std::fs::rename(temporary, path).map_err(failed("rename to", path))?;
-    match path.parent() {
-        Some(parent) => sync_dir(parent),
-        None => Ok(()),
-    }
+    swarm_files::rename_durably(temporary, path).map_err(failed("rename to", path))
 }

@@ -277,7 +277,7 @@ mod tests {
         let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&state), 0o700);
         assert_eq!(mode(&state.join(FILE_NAME)), 0o600);
-        assert!(!state.join("dek.tmp").exists());
+        assert!(!swarm_files::temp_path(&state.join(FILE_NAME)).exists());
     }
 
     #[test]

@@ -41,7 +41,6 @@ pub fn wipe(dir: &Path, what: Wipe) -> Result<(), WipeError> {
     if what == Wipe::StateAndKeys {
         // The key is deleted first, so that an interrupted wipe leaves nothing readable.
         remove_file(&dir.join(keys::FILE_NAME))?;
-        remove_file(&dir.join("dek.tmp"))?;
     }
     for name in [LOG_DIR, SNAPSHOT_DIR] {
         discard(dir, name)?;
@@ -108,8 +107,5 @@ fn discarded(dir: &Path, name: &str) -> PathBuf {
 }
 
 fn remove_file(path: &Path) -> Result<(), FileError> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(files::failed("remove", path)(error)),
-        _ => Ok(()),
-    }
+    swarm_files::remove_file(path).map_err(files::failed("remove", path))
 }

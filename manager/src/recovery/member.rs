@@ -7,11 +7,8 @@ use serde::{
     Deserialize, Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    path::Path,
-};
+use std::{fs, io, path::Path};
+use swarm_files::{Durability, FileMode, replace_file};
 
 /// The file name in the state directory.
 pub const FILE: &str = "member.json";
@@ -109,10 +106,5 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 /// Replaces a JSON file durably, in one rename.
 pub(crate) fn save<T: Serialize>(dir: &Path, name: &str, value: &T) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let staged = dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&staged)?;
-    file.write_all(&serde_json::to_vec(value)?)?;
-    file.sync_all()?;
-    fs::rename(&staged, dir.join(name))?;
-    File::open(dir)?.sync_all()
+    replace_file(&dir.join(name), &serde_json::to_vec(value)?, FileMode::Umask, Durability::Synced)
 }

@@ -25,9 +25,10 @@ use bollard::{
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::PathBuf,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::Mutex,
     time::Duration,
 };
+use swarm_files::{Durability, FileMode, replace_file};
 use swarm_protocol::NodeNetwork;
 use swarm_types::NetworkId;
 
@@ -74,17 +75,19 @@ impl DockerExecutor {
         if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
             return Ok(path);
         }
-        // Concurrent creations may write the same content.
-        static TEMP_FILE_COUNT: AtomicU64 = AtomicU64::new(0);
-        let temp_path = path.with_extension(format!("new{}", TEMP_FILE_COUNT.fetch_add(1, Ordering::Relaxed)));
-        let written = async {
-            tokio::fs::create_dir_all(&self.resolver_dir).await?;
-            tokio::fs::write(&temp_path, content).await?;
-            tokio::fs::rename(&temp_path, &path).await
-        };
+        let dir = self.resolver_dir.clone();
+        let target = path.clone();
+        let content = content.to_owned();
+        let written = tokio::task::spawn_blocking(move || {
+            // Concurrent creations may write the same file.
+            static WRITE_LOCK: Mutex<()> = Mutex::new(());
+            let _writing = WRITE_LOCK.lock().expect("the lock is not poisoned");
+            std::fs::create_dir_all(dir)?;
+            replace_file(&target, content.as_bytes(), FileMode::Public, Durability::Unsynced)
+        });
         let failed =
             |source| ExecutorError::Transient { what: format!("could not write {}", path.display()), source: Some(Box::new(source)) };
-        written.await.map_err(failed)?;
+        written.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
         Ok(path)
     }
 

@@ -9,11 +9,11 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fs::{self, File},
-    io::{self, Write as _},
+    fs, io,
     net::{Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
+use swarm_files::{Durability, FileMode, replace_file};
 use swarm_types::{NetworkId, TaskId};
 
 /// dockerd keeps this many past events. The gateway shows dockerd's own id for a network that was removed earlier.
@@ -119,7 +119,7 @@ impl DriverState {
         if before == Some(network) {
             return Ok(());
         }
-        let saved = save(&self.path, &self.durable, true);
+        let saved = save(&self.path, &self.durable, Durability::Synced);
         if saved.is_err() {
             // Roll back, so that a retry writes the file again.
             match before {
@@ -136,7 +136,7 @@ impl DriverState {
             self.durable.removed.pop_front();
         }
         self.durable.removed.push_back(entry);
-        save(&self.path, &self.durable, true)
+        save(&self.path, &self.durable, Durability::Synced)
     }
 
     pub(in crate::network) fn present_or_removed_network(&self, id: &str) -> Option<NetworkId> {
@@ -243,20 +243,12 @@ impl DriverState {
     /// Deletes the state and its files after the host has left the cluster.
     pub(in crate::network) fn clear(&mut self) -> io::Result<()> {
         (self.durable, self.volatile) = Default::default();
-        for path in [&self.path, &endpoints_path(&self.path)] {
-            // A crash may have left a temporary file.
-            for path in [path, &temp_path(path)] {
-                match fs::remove_file(path) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
-        }
-        Ok(())
+        swarm_files::remove_file(&self.path)?;
+        swarm_files::remove_file(&endpoints_path(&self.path))
     }
 
     fn save(&self) -> io::Result<()> {
-        save(&endpoints_path(&self.path), &self.volatile, false)
+        save(&endpoints_path(&self.path), &self.volatile, Durability::Unsynced)
     }
 }
 
@@ -276,23 +268,8 @@ fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
     })
 }
 
-fn temp_path(path: &Path) -> PathBuf {
-    path.with_extension("new")
-}
-
-/// Replaces the file atomically. `durable` adds fsync.
-fn save(path: &Path, content: &impl Serialize, durable: bool) -> io::Result<()> {
-    let temp_path = temp_path(path);
-    let mut file = File::create(&temp_path)?;
-    file.write_all(&serde_json::to_vec(content)?)?;
-    if durable {
-        file.sync_data()?;
-    }
-    fs::rename(&temp_path, path)?;
-    match path.parent().filter(|_| durable) {
-        Some(parent) => File::open(parent)?.sync_data(),
-        None => Ok(()),
-    }
+fn save(path: &Path, content: &impl Serialize, durability: Durability) -> io::Result<()> {
+    replace_file(path, &serde_json::to_vec(content)?, FileMode::Umask, durability)
 }
 
 #[cfg(test)]

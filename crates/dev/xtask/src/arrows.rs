@@ -12,24 +12,29 @@ use crate::source::workspace_root;
 /// the same commit.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-aead", &[]),
+    ("swarm-files", &[]),
     ("swarm-types", &[]),
     ("swarm-template", &[]),
     ("swarm-metrics", &[]),
     ("swarm-state", &["swarm-types"]),
     ("swarm-planner", &["swarm-types", "swarm-state"]),
     ("swarm-protocol", &["swarm-types"]),
-    ("swarm-raftlog", &["swarm-aead", "swarm-types", "swarm-state"]),
-    ("swarm-pki", &["swarm-aead", "swarm-types"]),
+    ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
+    ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
-    ("swarm-dataplane", &["swarm-types"]),
+    ("swarm-dataplane", &["swarm-files", "swarm-types"]),
     ("swarm-client", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
     ("swarm-cli", &["swarm-types", "swarm-client", "swarm-template", "swarm-compose"]),
-    ("swarm-agent", &["swarm-types", "swarm-pki", "swarm-protocol", "swarm-rpc", "swarm-template", "swarm-dataplane", "swarm-metrics"]),
+    (
+        "swarm-agent",
+        &["swarm-types", "swarm-files", "swarm-pki", "swarm-protocol", "swarm-rpc", "swarm-template", "swarm-dataplane", "swarm-metrics"],
+    ),
     (
         "swarm-manager",
         &[
             "swarm-types",
+            "swarm-files",
             "swarm-state",
             "swarm-planner",
             "swarm-raftlog",

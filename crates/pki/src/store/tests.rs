@@ -1,5 +1,7 @@
 //! Tests the certificate store, including crashes between the steps of a save.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::SystemTime;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Keeps the wrapping keys in a tmpfs, and seals and unseals the node key with them.
 
-use super::{CertStore, KEY, SECRET_MODE, STAGED, StoreError, io_error, read};
+use super::{CertStore, FileMode, KEY, STAGED, StoreError, io_error, read};
 use crate::credentials::Credentials;
 use crate::identity::Role;
 use crate::store::key_wrapping::{self, KeyRing, WrappingKey};
@@ -87,6 +87,6 @@ impl CertStore {
     }
 
     fn write_key_ring(&self, wrapping_keys: &KeyRing) -> Result<(), StoreError> {
-        super::write_atomically(&self.key_ring_dir(), FILE, wrapping_keys.text().as_bytes(), SECRET_MODE)
+        super::write_atomically(&self.key_ring_dir().join(FILE), &wrapping_keys.text(), FileMode::Private)
     }
 }
