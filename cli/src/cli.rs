@@ -2,7 +2,6 @@
 
 use crate::command_line::values;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::output::warn;
 use crate::suggestion::did_you_mean;
 use crate::wording::reword_error;
@@ -13,6 +12,7 @@ use swarm_client::{
     ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectError, ConnectFlags, Environment, RequestBuilder, config_dir,
     resolve,
 };
+use swarm_engine_api::decode_response;
 use swarm_types::{Node, RegistryAuth, SwarmInfo};
 
 /// The context that takes its endpoint from flags and environment variables.
@@ -243,7 +243,7 @@ impl Api {
 }
 
 fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
-    lenient_json::from_slice(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
+    decode_response(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
 }
 
 fn authorized(request: RequestBuilder, auth: Option<&RegistryAuth>) -> RequestBuilder {

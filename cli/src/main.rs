@@ -12,7 +12,6 @@ mod doctor;
 mod error;
 mod inspect_any;
 mod json_patch;
-mod lenient_json;
 mod network;
 mod node;
 mod output;

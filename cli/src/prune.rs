@@ -65,7 +65,7 @@ impl PruneTarget {
 pub(crate) async fn prune_objects(target: PruneTarget, flags: &PruneFlags, cli: &Cli) -> CliResult<f64> {
     // Operators protect objects from every prune command with `pruneFilters` in `config.json`.
     let configured = cli.config.other.get("pruneFilters").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-    let mut filters = Filters::parse(&configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect::<Vec<_>>());
+    let mut filters = Filters::from_flags(&configured.map(str::to_owned).chain(flags.filter.iter().cloned()).collect::<Vec<_>>());
     let mut parameters = Vec::new();
     let (path, field, title) = match target {
         PruneTarget::Containers => ("/containers/prune", "ContainersDeleted", "Containers"),

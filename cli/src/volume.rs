@@ -128,7 +128,7 @@ fn split_pairs(pairs: &[String]) -> BTreeMap<&str, &str> {
 }
 
 async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let list: VolumeList = cli.api.get(&Filters::parse(&flags.filter).url("/volumes", &[])).await?;
+    let list: VolumeList = cli.api.get(&Filters::from_flags(&flags.filter).url("/volumes", &[])).await?;
     list.warnings.iter().flatten().for_each(|warning| warn(warning));
     let mut volumes = list.volumes.unwrap_or_default();
     volumes.sort_by(|a, b| natural::compare(&a.name, &b.name));

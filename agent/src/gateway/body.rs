@@ -6,12 +6,41 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
+use swarm_engine_api::{canonicalize_keys, decode_value};
 use swarm_types::limits::REQUEST_BYTES_MAX;
 use tokio::time::timeout;
 
 /// The gateway drains an oversized body up to these limits, so that the client receives the error and not a connection reset.
 const DISCARD_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The keys that handlers look up or set in an untyped body, by the path of their object. dockerd ignores the case of keys, so another
+/// spelling would reach it unseen. The row of a key precedes the rows below that key.
+const KEYS: &[(&str, &str)] = &[
+    // Containers.
+    ("", "HostConfig Hostname Image Labels NetworkingConfig Volumes"),
+    ("HostConfig", "Binds DeviceRequests Devices Dns DnsOptions DnsSearch ExtraHosts IpcMode Links Memory MemoryReservation Mounts"),
+    ("HostConfig", "NetworkMode PidMode PortBindings Tmpfs UTSMode VolumesFrom"),
+    ("HostConfig/Devices", "PathOnHost"),
+    ("HostConfig/Mounts", "Source Target Type VolumeOptions"),
+    ("HostConfig/Mounts/VolumeOptions", "DriverConfig"),
+    ("HostConfig/Mounts/VolumeOptions/DriverConfig", "Options"),
+    ("HostConfig/PortBindings/*", "HostIp HostPort"),
+    ("NetworkingConfig", "EndpointsConfig"),
+    ("NetworkingConfig/EndpointsConfig/*", ENDPOINT_KEYS),
+    ("NetworkingConfig/EndpointsConfig/*/IPAMConfig", ADDRESS_KEYS),
+    // Networks and volumes.
+    ("", "Attachable ConfigOnly Container Driver DriverOpts EndpointConfig Ingress Name Scope"),
+    ("EndpointConfig", ENDPOINT_KEYS),
+    ("EndpointConfig/IPAMConfig", ADDRESS_KEYS),
+    // Services.
+    ("", "TaskTemplate"),
+    ("TaskTemplate", "ContainerSpec Placement"),
+    ("TaskTemplate/ContainerSpec", "Image"),
+    ("TaskTemplate/Placement", "Platforms"),
+];
+const ENDPOINT_KEYS: &str = "Aliases DriverOpts IPAMConfig NetworkID";
+const ADDRESS_KEYS: &str = "IPv4Address IPv6Address LinkLocalIPs";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
@@ -29,48 +58,35 @@ pub(crate) enum BodyError {
 
 /// Ignores the content type, as Docker does on these paths.
 pub(crate) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, BodyError> {
-    let bytes = read(body).await?;
-    if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err(BodyError::Empty);
-    }
-    decode(&bytes)
+    decode(&read_up_to(body, REQUEST_BYTES_MAX).await?)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BodyError> {
     // Only the first value counts, as with Go's decoder.
-    let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>();
-    let mut value = match values.next() {
-        Some(Ok(value)) => value,
-        Some(Err(error)) => return Err(BodyError::Json(error.to_string())),
-        None => return Err(BodyError::Empty),
-    };
+    let first = serde_json::Deserializer::from_slice(bytes).into_iter::<Value>().next().ok_or(BodyError::Empty)?;
+    let mut value = first.map_err(|error| BodyError::Json(error.to_string()))?;
     if !value.is_object() {
         return Err(BodyError::Json("expected an object".to_owned()));
     }
-    drop_nulls(&mut value);
-    serde_path_to_error::deserialize(value).map_err(|error| {
-        let path = error.path().to_string();
-        let what = error.into_inner().to_string();
-        // The error of an unknown enum value already names its field, in Docker's format.
-        let names_itself = path.rsplit('.').next().is_some_and(|field| what.starts_with(&format!("invalid {field}: ")));
-        if names_itself { BodyError::InvalidValue(what) } else { BodyError::Json(format!("{path}: {what}")) }
-    })
+    canonicalize(&mut value);
+    decode_value(value).map_err(|error| BodyError::InvalidValue(error.to_string()))
 }
 
-/// Go encodes a nil map or slice as `null`, and decodes `null` as empty.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
+/// Returns the client's bytes, unless they are JSON in which one of the [`KEYS`] has another case.
 pub(crate) async fn read(body: Incoming) -> Result<Bytes, BodyError> {
-    read_up_to(body, REQUEST_BYTES_MAX).await.map(Bytes::from)
+    Ok(with_canonical_keys(read_up_to(body, REQUEST_BYTES_MAX).await?))
+}
+
+fn with_canonical_keys(bytes: Vec<u8>) -> Bytes {
+    // The backend reports invalid JSON.
+    let mut value = serde_json::from_slice(&bytes).unwrap_or_default();
+    if canonicalize(&mut value) { value.to_string().into() } else { bytes.into() }
+}
+
+/// Returns whether it changed a key.
+fn canonicalize(body: &mut Value) -> bool {
+    let changed = KEYS.iter().filter(|(path, names)| canonicalize_keys(body, path, &Vec::from_iter(names.split(' '))));
+    changed.count() > 0
 }
 
 pub(super) async fn read_up_to(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
@@ -102,6 +118,7 @@ async fn discard(mut body: Incoming) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
     use swarm_types::{InitRequest, JoinRequest};
 
     fn refused<T: DeserializeOwned>(text: &str) -> String {
@@ -118,10 +135,44 @@ mod tests {
     }
 
     #[test]
+    fn typed_bodies_ignore_the_case_of_keys() {
+        let request: InitRequest = decode(br#"{"listenaddr":"a","SPEC":{"labels":{"name":"b"}}}"#).expect("reads");
+        assert_eq!(request.listen_addr, "a");
+        assert_eq!(request.spec.labels["name"], "b");
+    }
+
+    #[test]
+    fn untyped_bodies_get_the_keys_that_handlers_look_up() {
+        for (given, expected) in [
+            (
+                json!({"name": "n", "DRIVER": "overlay", "labels": {"name": "x"}}),
+                json!({"Name": "n", "Driver": "overlay", "Labels": {"name": "x"}}),
+            ),
+            (
+                json!({"hostconfig": {"networkmode": "blue", "mounts": [{"type": "bind"}], "portbindings": {"80/tcp": [{"hostport": "8"}]}}}),
+                json!({"HostConfig": {"NetworkMode": "blue", "Mounts": [{"Type": "bind"}], "PortBindings": {"80/tcp": [{"HostPort": "8"}]}}}),
+            ),
+            (
+                json!({"networkingconfig": {"endpointsconfig": {"aliases": null, "b": {"ipamconfig": {"ipv4address": "x"}}}}}),
+                json!({"NetworkingConfig": {"EndpointsConfig": {"aliases": null, "b": {"IPAMConfig": {"IPv4Address": "x"}}}}}),
+            ),
+            (json!({"container": "c", "endpointconfig": {"aliases": []}}), json!({"Container": "c", "EndpointConfig": {"Aliases": []}})),
+            (json!({"tasktemplate": {"containerspec": {"image": "i"}}}), json!({"TaskTemplate": {"ContainerSpec": {"Image": "i"}}})),
+            (json!({"Driver": "bridge", "driver": "overlay"}), json!({"Driver": "bridge"})),
+        ] {
+            assert_eq!(with_canonical_keys(given.to_string().into()), expected.to_string());
+            assert_eq!(decode::<Value>(given.to_string().as_bytes()).expect("reads"), expected);
+        }
+        for unchanged in ["", "{bad", r#"{ "Name": "n", "other": 1.0 }"#] {
+            assert_eq!(with_canonical_keys(unchanged.into()), unchanged);
+        }
+    }
+
+    #[test]
     fn errors_name_the_field() {
         assert_eq!(
             refused::<JoinRequest>(r#"{"ListenAddr":5}"#),
-            "invalid request body: ListenAddr: invalid type: integer `5`, expected a string"
+            "invalid JSON: cannot unmarshal number 5 into field ListenAddr of type a string"
         );
         assert_eq!(refused::<InitRequest>(r#"{"Availability":"foo"}"#), "invalid Availability: \"foo\"");
         assert_eq!(refused::<InitRequest>("[]"), "invalid request body: expected an object");

@@ -1,65 +1,44 @@
 //! Reads and changes the `filters` parameter of a request to the engine.
 
-use super::target::{percent_encoded, query_pairs, with_parameter};
-use serde_json::{Map, Value, json};
+use super::target::{query_pairs, with_parameter};
+use serde_json::Value;
+use std::ops::{Deref, DerefMut};
 
-/// Keeps the client's format: `{"key":{"value":true}}` or the older `{"key":["value"]}`. The engine rejects a mixture.
+/// The filters of a query that the gateway passes on.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Filters(Map<String, Value>);
+pub(super) struct Filters(swarm_engine_api::Filters);
 
 impl Filters {
-    /// Returns `None` for invalid JSON.
+    /// Returns `None` for malformed filters.
     pub(super) fn of(query: &str) -> Option<Self> {
         let given = query_pairs(query).into_iter().find(|(key, value)| key == "filters" && !value.is_empty());
-        let Some((_, text)) = given else { return Some(Self(Map::new())) };
-        serde_json::from_str::<Option<Map<String, Value>>>(&text).ok().map(|filters| Self(filters.unwrap_or_default()))
+        swarm_engine_api::Filters::from_json(&given.unwrap_or_default().1).ok().map(Self)
     }
 
     /// Returns a query with one more filter value.
     pub(super) fn query_with(&self, key: &str, word: &str) -> String {
         let mut filters = self.clone();
         filters.add(key, word);
-        format!("?filters={}", percent_encoded(&Value::Object(filters.0).to_string()))
+        filters.replace_in("")
     }
 
-    pub(super) fn add(&mut self, key: &str, word: &str) {
-        let is_listed = self.0.values().any(Value::is_array);
-        match self.0.entry(key).or_insert(Value::Null) {
-            Value::Array(list) => list.push(word.into()),
-            Value::Object(map) => drop(map.insert(word.to_owned(), true.into())),
-            other => *other = if is_listed { json!([word]) } else { json!({ word: true }) },
-        }
-    }
-
-    pub(super) fn words(&self, key: &str) -> Vec<&str> {
-        match self.0.get(key) {
-            Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
-            Some(Value::Object(map)) => map.keys().map(String::as_str).collect(),
-            _ => Vec::new(),
-        }
-    }
-
-    pub(super) fn remove(&mut self, key: &str) {
-        self.0.remove(key);
-    }
-
-    /// Removes the values of `key` that start with `prefix`, and returns them without it.
-    pub(super) fn take_words(&mut self, key: &str, prefix: &str) -> Vec<String> {
-        let taken = self.words(key).into_iter().filter_map(|word| word.strip_prefix(prefix)).map(str::to_owned).collect();
-        match self.0.get_mut(key) {
-            Some(Value::Array(list)) => list.retain(|word| !word.as_str().is_some_and(|word| word.starts_with(prefix))),
-            Some(Value::Object(map)) => map.retain(|word, _| !word.starts_with(prefix)),
-            _ => {}
-        }
-        if self.words(key).is_empty() {
-            self.remove(key);
-        }
-        taken
-    }
-
-    /// Returns `query` with these filters instead of its own.
+    /// Returns `query` with these filters instead of its own. Malformed filters remain, so that the engine rejects the request.
     pub(super) fn replace_in(&self, query: &str) -> String {
-        with_parameter(query, "filters", &json!(self.0).to_string())
+        if Self::of(query).is_some() { with_parameter(query, "filters", &self.to_json()) } else { query.to_owned() }
+    }
+}
+
+impl Deref for Filters {
+    type Target = swarm_engine_api::Filters;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Filters {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
     }
 }
 
@@ -69,4 +48,16 @@ pub(super) fn has_all(labels: &Value, required: &[&str]) -> bool {
         Some((name, value)) => labels[name] == value,
         None => labels[required].is_string(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malformed_filters_reach_the_engine_unchanged() {
+        for query in ["?filters=x", r#"?filters={"a":"x"}"#, r#"?all=1&filters={"a":["x"],"b":{"y":true}}"#] {
+            assert_eq!(Filters::of(query).unwrap_or_default().replace_in(query), query);
+        }
+    }
 }

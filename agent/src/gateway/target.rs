@@ -6,8 +6,11 @@
 use super::{status::ApiError, version};
 use crate::backend::LongQuery;
 use http::{HeaderValue, Request, StatusCode, Uri};
+use swarm_engine_api::{decode_path, encode_path};
 use swarm_protocol::headers;
 use swarm_types::ApiVersion;
+
+pub(super) use swarm_engine_api::{percent_encode as percent_encoded, query_pairs, with_parameter};
 
 /// A `Uri` holds 64 KiB, including the path.
 pub(super) const URI_QUERY_BYTES_MAX: usize = 32 << 10;
@@ -48,7 +51,7 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn of<B>(request: &Request<B>, oldest: ApiVersion) -> Result<Self, ApiError> {
         let uri = request.uri();
-        let decoded = decoded(uri.path(), false).and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)?;
+        let decoded = decode_path(uri.path()).ok_or_else(invalid)?;
         let versioned = version::split(&decoded, oldest)?;
         let long_query = request.headers().get(headers::LONG_QUERY).and_then(|query| query.to_str().ok());
         let query = uri.query().or(long_query).map(|query| format!("?{query}")).unwrap_or_default();
@@ -84,55 +87,13 @@ impl Target {
     }
 
     fn uri(&self, prefix: &str, query: &str) -> Result<Uri, ApiError> {
-        // RFC 3986 allows these characters in a path.
-        let path = encoded(&self.path, |byte| byte.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&byte));
+        let path = encode_path(&self.path);
         format!("{prefix}{path}{query}").parse().map_err(|_| invalid())
     }
 }
 
 fn invalid() -> ApiError {
     ApiError::new(StatusCode::BAD_REQUEST, "invalid request path")
-}
-
-/// Returns the decoded pairs of a query. An invalid encoding counts as plain text.
-pub(super) fn query_pairs(query: &str) -> Vec<(String, String)> {
-    let text = |text: &str| decoded(text, true).map_or_else(|| text.to_owned(), |bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let pairs = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty());
-    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(key, value)| (text(key), text(value))).collect()
-}
-
-/// Returns `query` with one parameter added or replaced.
-pub(super) fn with_parameter(query: &str, name: &str, value: &str) -> String {
-    let others = query.trim_start_matches('?').split('&').filter(|pair| query_pairs(pair).iter().any(|(key, _)| key != name));
-    others.fold(format!("?{name}={}", percent_encoded(value)), |query, pair| query + "&" + pair)
-}
-
-/// Encodes a value for a query.
-pub(super) fn percent_encoded(text: &str) -> String {
-    encoded(text, |byte| byte.is_ascii_alphanumeric())
-}
-
-fn encoded(text: &str, is_plain: impl Fn(u8) -> bool) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if is_plain(byte) { encoded.push(char::from(byte)) } else { encoded.push_str(&format!("%{byte:02X}")) }
-    }
-    encoded
-}
-
-/// Decodes percent signs, and plus signs in a form. `None`: a percent sign lacks its two digits.
-fn decoded(text: &str, is_form: bool) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        let mut digit = || char::from(rest.next()?).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        bytes.push(match byte {
-            b'%' => digit()? << 4 | digit()?,
-            b'+' if is_form => b' ',
-            byte => byte,
-        });
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -160,13 +121,5 @@ mod tests {
         for uri in ["/swarm%zz", "/swarm%2", "/swarm%", "/nodes/%ff"] {
             assert_eq!(read(uri), Err(StatusCode::BAD_REQUEST), "{uri}");
         }
-    }
-
-    #[test]
-    fn queries_are_read_as_forms() {
-        let pairs = query_pairs("?a=b+c%2Bd&%66orce=1&x&y=%zz&");
-        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-        assert_eq!(pairs, [("a", "b c+d"), ("force", "1"), ("x", ""), ("y", "%zz")]);
-        assert_eq!(query_pairs(""), []);
     }
 }

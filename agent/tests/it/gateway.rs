@@ -337,7 +337,7 @@ async fn invalid_bodies_never_reach_the_node() {
         ("", "got EOF while reading request body"),
         ("{bad", "invalid request body: key must be a string at line 1 column 2"),
         ("[]", "invalid request body: expected an object"),
-        (r#"{"ListenAddr":5}"#, "invalid request body: ListenAddr: invalid type: integer `5`, expected a string"),
+        (r#"{"ListenAddr":5}"#, "invalid JSON: cannot unmarshal number 5 into field ListenAddr of type a string"),
         (r#"{"Availability":"foo"}"#, "invalid Availability: \"foo\""),
     ] {
         let (status, response) = fixture.post("/swarm/join", body).await;

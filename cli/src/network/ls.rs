@@ -32,7 +32,7 @@ pub(crate) struct LsArgs {
 pub(super) async fn ls(args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     let flags = &args.list;
-    let mut networks: Vec<Network> = cli.api.get(&Filters::parse(&flags.filter).url("/networks", &[])).await?;
+    let mut networks: Vec<Network> = cli.api.get(&Filters::from_flags(&flags.filter).url("/networks", &[])).await?;
     networks.sort_by(|a, b| natural::compare(&a.name, &b.name));
     let full = args.no_trunc.unwrap_or_default();
     let format = flags.format(&cli.config.networks_format);

@@ -7,6 +7,7 @@ use crate::output::print_line;
 use crate::prompt::confirm;
 use crate::prune::{PruneFlags, PruneTarget, prune_objects};
 use crate::query::escape;
+use swarm_engine_api::decode_response;
 use swarm_types::Network;
 
 const INGRESS_WARNING: &str =
@@ -40,7 +41,7 @@ async fn remove(name_or_id: &str, force: bool, cli: &Cli) -> CliResult<bool> {
     let path = format!("/networks/{}", escape(name_or_id));
     match cli.api.find_text(&path).await? {
         Some(json) => {
-            let network: Network = crate::lenient_json::from_slice(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+            let network: Network = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             if network.ingress && !confirm(INGRESS_WARNING)? {
                 return Ok(false);
             }

@@ -11,7 +11,7 @@ use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Tas
 /// Succeeds only when the node has reported the end of all its tasks, so that a script may power the host off. SIGINT therefore keeps its
 /// default action.
 pub(super) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
-    let path = Filters::parse(&[format!("node={id}")]).url("/tasks", &[]);
+    let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
     let mut slots = BTreeSet::new();
     loop {
@@ -38,7 +38,7 @@ pub(super) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
 }
 
 async fn warn_of_pending_replacements(slots: &BTreeSet<(ServiceId, u64)>, cli: &Cli) -> CliResult {
-    let filters = Filters::parse(&["desired-state=ready".to_owned(), "desired-state=running".to_owned()]);
+    let filters = Filters::from_flags(&["desired-state=ready".to_owned(), "desired-state=running".to_owned()]);
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
     let services: Vec<Service> = cli.api.get("/services").await?;
     for task in tasks.iter().filter(|task| task.node_id.is_none() && !task.status.err.is_empty()) {

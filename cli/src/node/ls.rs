@@ -21,7 +21,7 @@ const FORMATS: Formats = Formats {
 };
 
 pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let mut nodes: Vec<Node> = cli.api.get(&Filters::parse(&flags.filter).url("/nodes", &[])).await?;
+    let mut nodes: Vec<Node> = cli.api.get(&Filters::from_flags(&flags.filter).url("/nodes", &[])).await?;
     // Only needed to mark this node and to compare certificates.
     let info = if nodes.is_empty() || flags.is_quiet() { SwarmInfo::default() } else { cli.api.swarm_info().await? };
     nodes.sort_by(|a, b| natural::compare(&a.description.hostname, &b.description.hostname));

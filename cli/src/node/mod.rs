@@ -146,7 +146,7 @@ async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
 async fn node_tasks(name_or_id: &str, args: &PsArgs, cli: &Cli) -> CliResult<Vec<Task>> {
     let reference = cli.api.resolve_self(name_or_id).await?;
     let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
-    let mut filters = Filters::parse(&args.tasks.filter);
+    let mut filters = Filters::from_flags(&args.tasks.filter);
     filters.add("node", node.id.as_str());
     cli.api.get(&filters.url("/tasks", &[])).await
 }

@@ -7,12 +7,12 @@ mod pretty;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::output::{print, print_line};
 use crate::query::escape;
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::render::list::ListFlags;
 use create::{ConfigCreateArgs, SecretCreateArgs};
+use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
 
 #[derive(clap::Subcommand, Debug)]
@@ -119,10 +119,10 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
         let mut text = String::new();
         for name_or_id in &args.objects {
             let json = cli.api.get_text(&path(name_or_id)).await?;
-            let read = |error: serde_json::Error| CliError::new(error.to_string());
+            let read = |error: DecodeError| CliError::new(error.to_string());
             text.push_str(&match kind {
-                PayloadKind::Secret => pretty::secret(&lenient_json::from_slice(json.as_bytes()).map_err(read)?),
-                PayloadKind::Config => pretty::config(&lenient_json::from_slice(json.as_bytes()).map_err(read)?),
+                PayloadKind::Secret => pretty::secret(&decode_response(json.as_bytes()).map_err(read)?),
+                PayloadKind::Config => pretty::config(&decode_response(json.as_bytes()).map_err(read)?),
             });
         }
         return print(&text);

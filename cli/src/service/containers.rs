@@ -2,8 +2,8 @@
 
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::query::{Filters, escape};
+use swarm_engine_api::decode_response;
 use swarm_types::{Node, NodeState, Service, Task, TaskState};
 
 /// Limits the open connections of a command that addresses all tasks.
@@ -70,6 +70,6 @@ fn slot_of(task: &Task) -> String {
 }
 
 async fn find<T: serde::de::DeserializeOwned>(path: &str, cli: &Cli) -> CliResult<Option<T>> {
-    let decode = |text: String| lenient_json::from_slice(text.as_bytes()).map_err(|e| CliError::new(format!("Error reading JSON: {e}")));
+    let decode = |text: String| decode_response(text.as_bytes()).map_err(|e| CliError::new(format!("Error reading JSON: {e}")));
     cli.api.find_text(path).await?.map(decode).transpose()
 }

@@ -3,10 +3,10 @@
 use super::pretty;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::output::print;
 use crate::query::escape;
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
+use swarm_engine_api::decode_response;
 use swarm_template::ObjectKind;
 use swarm_types::{Network, Service, Timestamp};
 
@@ -26,7 +26,7 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], cli: &Cli
         let mut text = String::new();
         for name_or_id in services {
             let json = read(name_or_id, cli).await?;
-            let mut service: Service = lenient_json::from_slice(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+            let mut service: Service = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             resolve_network_names(&mut service, cli).await?;
             text.push_str(&pretty::pretty(&service, now));
             text.push('\n');

@@ -16,7 +16,7 @@ const FORMATS: Formats = Formats {
 };
 
 pub(super) async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let services = fetch_services(flags, &Filters::parse(&flags.filter), cli).await?;
+    let services = fetch_services(flags, &Filters::from_flags(&flags.filter), cli).await?;
     print_services(flags, &services, cli)
 }
 

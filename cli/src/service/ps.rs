@@ -17,7 +17,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
     let (by_id, by_name) = (by_id.url("/services", &[]), by_name.url("/services", &[]));
     let (by_id, by_name) =
         futures_util::future::try_join(cli.api.get::<Vec<Service>>(&by_id), cli.api.get::<Vec<Service>>(&by_name)).await?;
-    let mut filters = Filters::parse(&flags.filter);
+    let mut filters = Filters::from_flags(&flags.filter);
     let mut missing = Vec::new();
     let mut found = false;
     for name_or_id in services {
@@ -33,7 +33,7 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
         }
     }
     if found {
-        for name_or_id in filters.take("node") {
+        for name_or_id in filters.remove("node") {
             filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
         }
         let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;

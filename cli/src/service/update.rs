@@ -7,11 +7,11 @@ use super::{credentials, pin, progress, rollback, spec};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::json_patch;
-use crate::lenient_json;
 use crate::output::{print_line, warn};
 use crate::query::escape;
 use serde::Deserialize;
 use serde_json::Value;
+use swarm_engine_api::decode_value;
 use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version};
 
 /// The fields of a service that an update needs. Writes fail if the service changed after it was read.
@@ -39,7 +39,7 @@ impl StoredService {
     }
 
     pub(crate) fn spec(&self) -> CliResult<ServiceSpec> {
-        lenient_json::from_value(self.raw.clone()).map_err(|e| CliError::new(format!("cannot read the service's spec: {e}")))
+        decode_value(self.raw.clone()).map_err(|e| CliError::new(format!("cannot read the service's spec: {e}")))
     }
 
     /// Applies the difference between `before` and `after` to the stored spec. Returns the daemon's warnings.

@@ -156,8 +156,8 @@ fn with_stack_filter(mut filters: Filters, stack: &str) -> Filters {
 }
 
 async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
-    let mut filters = with_stack_filter(Filters::parse(&flags.filter), stack);
-    for name_or_id in filters.take("node") {
+    let mut filters = with_stack_filter(Filters::from_flags(&flags.filter), stack);
+    for name_or_id in filters.remove("node") {
         filters.add("node", &cli.api.resolve_self(&name_or_id).await?);
     }
     let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
@@ -168,7 +168,7 @@ async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {
 }
 
 async fn services(flags: &crate::render::list::ListFlags, stack: &str, cli: &Cli) -> CliResult {
-    let services = service::ls::fetch_services(flags, &with_stack_filter(Filters::parse(&flags.filter), stack), cli).await?;
+    let services = service::ls::fetch_services(flags, &with_stack_filter(Filters::from_flags(&flags.filter), stack), cli).await?;
     if services.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());

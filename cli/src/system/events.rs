@@ -40,7 +40,7 @@ pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli
         }
     }
     let bounds: Vec<(&str, &str)> = bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
-    let mut stream = cli.api.get_stream(&Filters::parse(&args.filter).url("/events", &bounds)).await?;
+    let mut stream = cli.api.get_stream(&Filters::from_flags(&args.filter).url("/events", &bounds)).await?;
     let mut buffer = Vec::new();
     while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
         buffer.extend_from_slice(&chunk?);

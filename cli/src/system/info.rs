@@ -4,11 +4,11 @@ use super::{FormatArgs, VERSION};
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::output::{print, warn};
 use crate::wording::reword_error;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
+use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
 use swarm_types::{LocalNodeState, Swarm, SwarmInfo};
 
@@ -47,9 +47,9 @@ impl Info {
             #[serde(rename = "Swarm", default)]
             swarm: SwarmInfo,
         }
-        let wrong = |e: serde_json::Error| CliError::new(format!("cannot read the daemon's response: {e}"));
-        let part: SwarmSection = lenient_json::from_slice(json.as_bytes()).map_err(wrong)?;
-        Ok(Self { json: serde_json::from_str(json).map_err(wrong)?, swarm: part.swarm })
+        let wrong = |e: DecodeError| CliError::new(format!("cannot read the daemon's response: {e}"));
+        let part: SwarmSection = decode_response(json.as_bytes()).map_err(wrong)?;
+        Ok(Self { json: decode_response(json.as_bytes()).map_err(wrong)?, swarm: part.swarm })
     }
 
     /// Returns the template data: the response plus `ClientInfo`.

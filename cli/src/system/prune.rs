@@ -25,7 +25,7 @@ pub(super) async fn prune(args: &PruneArgs, invocation: &Invocation, cli: &Cli) 
         (PruneTarget::Networks, "all unused networks, on a manager also those of the cluster"),
     ];
     if args.volumes.unwrap_or_default() {
-        if !Filters::parse(&args.flags.filter).take("until").is_empty() {
+        if !Filters::from_flags(&args.flags.filter).remove("until").is_empty() {
             return Err("the \"until\" filter is not supported with --volumes".into());
         }
         targets.push((PruneTarget::select_volumes(false, cli).await?, "all unused anonymous volumes"));

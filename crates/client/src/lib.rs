@@ -23,7 +23,7 @@ pub use connect::{Connection, dial};
 pub use context::{ContextError, ContextStore};
 pub use endpoint::{DEFAULT_SOCKET, Endpoint, EndpointError, SshTarget, Transport};
 pub use error::{ApiError, ClientError, ConnectError};
-pub use request::{RequestBuilder, percent_encode};
+pub use request::RequestBuilder;
 pub use resolve::{ConnectFlags, Environment, ResolveError, resolve};
 pub use response::{BodyStream, Response, Upgraded};
 pub use swarm_types::ApiVersion;

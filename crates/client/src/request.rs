@@ -8,9 +8,9 @@ use http::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, UPGRADE};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::BoxBody};
 use hyper::body::Frame;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_engine_api::percent_encode;
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -156,10 +156,4 @@ impl RequestBuilder {
         }
         self.client.exchange(self.method, &path, self.headers, self.body).await
     }
-}
-
-/// Encodes `text` for a path segment or a query component. Only the unreserved characters of RFC 3986 stay unchanged.
-pub fn percent_encode(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -12,6 +12,7 @@ use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Permission::{LocalSocket, Managers};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
+use swarm_engine_api::decode_path;
 use swarm_state::State;
 use swarm_types::{ApiVersion, ConfigId, SecretId};
 
@@ -94,7 +95,7 @@ const fn endpoint(method: &'static str, path: &'static str, permission: Permissi
 
 /// Returns the matching endpoint, the path's `{id}` segment, and its version prefix.
 pub(super) fn find(method: &Method, path: &str) -> ApiResult<(&'static Endpoint, String, Option<ApiVersion>)> {
-    let segments: Option<Vec<String>> = path.strip_prefix('/').unwrap_or(path).split('/').map(percent_decode).collect();
+    let segments: Option<Vec<String>> = path.strip_prefix('/').unwrap_or(path).split('/').map(decode_path).collect();
     let segments = segments.filter(|_| !path.ends_with('/')).ok_or(PageNotFound)?;
     let version = segments.first().and_then(|first| first.strip_prefix('v')).and_then(ApiVersion::parse_lenient);
     let segments = &segments[usize::from(version.is_some())..];
@@ -114,25 +115,6 @@ fn match_path<'a>(pattern: &str, segments: &'a [String]) -> Option<&'a str> {
         }
     }
     pattern.next().is_none().then_some(target)
-}
-
-/// Returns `None` for an invalid escape or invalid UTF-8.
-fn percent_decode(part: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(part.len());
-    let mut rest = part.as_bytes();
-    while let [first, after @ ..] = rest {
-        rest = after;
-        let hex = |b: u8| char::from(b).to_digit(16).and_then(|d| u8::try_from(d).ok());
-        match (first, after) {
-            (b'%', [high, low, after @ ..]) => {
-                bytes.push(hex(*high)? << 4 | hex(*low)?);
-                rest = after;
-            }
-            (b'%', _) => return None,
-            (byte, _) => bytes.push(*byte),
-        }
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

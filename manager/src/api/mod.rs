@@ -23,11 +23,8 @@ mod json_chunks;
 
 mod admission;
 mod commit;
-mod filters;
-mod go_json;
 mod ineffective;
 mod payload_kind;
-mod query;
 mod resolve;
 mod unsupported;
 
@@ -36,7 +33,6 @@ mod tests;
 
 pub use batch::batch_router;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
-pub use go_json::{DecodeError, decode};
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub(crate) use serve::respond;

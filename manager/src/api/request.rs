@@ -1,12 +1,13 @@
 //! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
-use super::{ApiError, go_json, query::Query, status::BodyError};
+use super::{ApiError, status::BodyError};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use swarm_engine_api::Query;
 use swarm_protocol::headers;
 use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
@@ -48,7 +49,7 @@ impl ApiRequest {
         if self.body.is_empty() {
             return Err(BodyError::Missing.into());
         }
-        Ok(go_json::decode(&self.body)?)
+        Ok(swarm_engine_api::decode(&self.body)?)
     }
 
     /// Returns the encoded registry credentials, or an empty string.

@@ -1,9 +1,6 @@
 //! Defines the API's errors, and maps them to status codes and messages.
 
-use super::{
-    filters::FilterError, go_json::DecodeError, json_chunks::JsonChunks, query::QueryError, resolve::ResolveError,
-    unsupported::UnsupportedFeature,
-};
+use super::{json_chunks::JsonChunks, resolve::ResolveError, unsupported::UnsupportedFeature};
 use crate::{ca::rotation::RotationError, store::BatchTooLarge};
 use axum::{
     body::Body,
@@ -11,6 +8,7 @@ use axum::{
 };
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
+use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_protocol::{NO_LEADER, headers};

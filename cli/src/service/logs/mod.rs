@@ -8,11 +8,12 @@ use crate::command_line::values::boolean;
 use crate::error::{CliError, CliResult};
 use crate::output::unless_stdout_closed;
 use crate::query::{Filters, escape};
-use crate::{lenient_json, times};
+use crate::times;
 use futures_util::StreamExt as _;
 use prefix::PrefixCache;
 use std::io::Write as _;
 use stream::{Frame, FrameDecoder, LogLine};
+use swarm_engine_api::{DecodeError, decode_response};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -127,10 +128,10 @@ fn has_tty(template: &TaskSpec) -> bool {
 }
 
 async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
-    let unreadable = |error: serde_json::Error| CliError::new(format!("Error reading JSON: {error}"));
+    let unreadable = |error: DecodeError| CliError::new(format!("Error reading JSON: {error}"));
     let path = format!("/services/{}", escape(word));
     if let Some(text) = cli.api.find_text(&path).await? {
-        let service: Service = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
+        let service: Service = decode_response(text.as_bytes()).map_err(unreadable)?;
         let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
         let slot_width = replicas.map_or(1, |replicas| replicas.to_string().len());
         return Ok(LogTarget { path: format!("{path}/logs"), slot_width, has_tty: has_tty(&service.spec.task_template) });
@@ -139,7 +140,7 @@ async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
     let Some(text) = cli.api.find_text(&path).await? else {
         return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await)));
     };
-    let task: Task = lenient_json::from_slice(text.as_bytes()).map_err(unreadable)?;
+    let task: Task = decode_response(text.as_bytes()).map_err(unreadable)?;
     Ok(LogTarget { path: format!("{path}/logs"), slot_width: task.slot.to_string().len(), has_tty: has_tty(&task.spec) })
 }
 

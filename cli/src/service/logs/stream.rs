@@ -3,6 +3,7 @@
 use crate::error::{CliError, CliResult};
 use crate::wording::reword_error;
 use std::collections::BTreeMap;
+use swarm_engine_api::decode_query_component;
 
 /// A frame header holds the stream number, three zero bytes and the payload length.
 const HEADER_BYTES: usize = 8;
@@ -89,7 +90,7 @@ impl LogSource {
     /// Parses comma-separated `name=value` attributes. Returns the source and the remaining attributes.
     pub(super) fn parse(attributes: &[u8]) -> CliResult<(Self, String)> {
         let pairs = String::from_utf8_lossy(attributes);
-        let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (query_unescape(name), query_unescape(value)));
+        let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (decode_query_component(name), decode_query_component(value)));
         let mut pairs: BTreeMap<String, String> = pairs.split(',').filter_map(pair).collect();
         let mut part = |name: &str| pairs.remove(name).ok_or_else(|| invalid(attributes));
         let [node, service, task] = SOURCE_ATTRIBUTES;
@@ -101,11 +102,6 @@ impl LogSource {
 
 fn invalid(text: &[u8]) -> CliError {
     CliError::new(format!("invalid context in log message: {}", String::from_utf8_lossy(text)))
-}
-
-/// Decodes a URL query component.
-fn query_unescape(text: &str) -> String {
-    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::lenient_json;
 use crate::query::escape;
 use crate::service::flags::UpdateFlags;
+use swarm_engine_api::decode_response;
 use swarm_types::{Network, ServiceSpec};
 
 /// The spec refers to networks by id. The flags may use names or ids.
@@ -38,6 +38,6 @@ pub(crate) async fn network_id(name_or_id: &str, cli: &Cli) -> CliResult<String>
     let Some(json) = cli.api.find_text(&format!("/networks/{}?scope=swarm", escape(name_or_id))).await? else {
         return Ok(name_or_id.to_owned());
     };
-    let network: Network = lenient_json::from_slice(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
+    let network: Network = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
     Ok(if network.scope == swarm_types::SCOPE_SWARM { network.id } else { name_or_id.to_owned() })
 }

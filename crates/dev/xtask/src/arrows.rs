@@ -16,6 +16,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-types", &[]),
     ("swarm-template", &[]),
     ("swarm-metrics", &[]),
+    ("swarm-engine-api", &["swarm-types"]),
     ("swarm-state", &["swarm-types"]),
     ("swarm-planner", &["swarm-types", "swarm-state"]),
     ("swarm-protocol", &["swarm-types"]),
@@ -23,17 +24,28 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
-    ("swarm-client", &["swarm-types"]),
+    ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
-    ("swarm-cli", &["swarm-types", "swarm-client", "swarm-template", "swarm-compose"]),
+    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose"]),
     (
         "swarm-agent",
-        &["swarm-types", "swarm-files", "swarm-pki", "swarm-protocol", "swarm-rpc", "swarm-template", "swarm-dataplane", "swarm-metrics"],
+        &[
+            "swarm-types",
+            "swarm-engine-api",
+            "swarm-files",
+            "swarm-pki",
+            "swarm-protocol",
+            "swarm-rpc",
+            "swarm-template",
+            "swarm-dataplane",
+            "swarm-metrics",
+        ],
     ),
     (
         "swarm-manager",
         &[
             "swarm-types",
+            "swarm-engine-api",
             "swarm-files",
             "swarm-state",
             "swarm-planner",
@@ -53,7 +65,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation"];
 
 /// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
-const PURE: &[&str] = &["swarm-types", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-template"];
+const PURE: &[&str] = &["swarm-types", "swarm-engine-api", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-template"];
 
 /// A pure crate must not depend on these, even transitively.
 const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];

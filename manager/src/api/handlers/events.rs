@@ -1,7 +1,7 @@
 //! Streams past and live cluster events as JSON lines.
 
 use crate::{
-    api::{ApiError, Context, filters::Filters, query::QueryError, request::ApiRequest, status::ApiResult},
+    api::{ApiError, Context, request::ApiRequest, status::ApiResult},
     events::{ClusterEvent, EventReader},
 };
 use axum::body::Body;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderValue, Response, header};
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use swarm_engine_api::{Filters, QueryError};
 use swarm_types::Timestamp;
 use tokio::time::Instant;
 

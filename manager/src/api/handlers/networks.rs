@@ -4,7 +4,6 @@ use crate::api::{
     ApiError, Context,
     admission::{admit, network::CreateNetwork, service::required_networks},
     commit::{WritePlan, commit, linearizable_state, require_cluster},
-    filters::{FilterError, Filters},
     ineffective,
     request::ApiRequest,
     resolve::{self, ResolveError},
@@ -13,6 +12,7 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::{net::IpAddr, sync::Arc};
+use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::{FreeAddresses, remove_network};
 use swarm_state::{Key, Network, State};
 use swarm_types::{

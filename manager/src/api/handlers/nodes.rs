@@ -5,7 +5,6 @@ use crate::{
         ApiError, Context,
         admission::{admit, node::UpdateNode},
         commit::{WritePlan, commit, require_cluster},
-        filters::{FilterError, Filters},
         request::ApiRequest,
         resolve,
         status::{ApiResult, empty, json},
@@ -14,6 +13,7 @@ use crate::{
 };
 use http::StatusCode;
 use std::str::FromStr;
+use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::remove_node;
 use swarm_state::{Node, State};
 use swarm_types::{Actor, ManagerStatus, NodeState, Reachability, Role};

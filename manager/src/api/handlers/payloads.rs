@@ -7,7 +7,6 @@ use crate::api::{
         payload::{CreatePayload, UpdatePayload},
     },
     commit::{WritePlan, commit, require_cluster},
-    filters::Filters,
     payload_kind::PayloadKind,
     request::ApiRequest,
     resolve,
@@ -16,6 +15,7 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
+use swarm_engine_api::Filters;
 use swarm_state::{Change, Guard, State, Table};
 use swarm_types::{Actor, ContainerSpec, PayloadObject};
 

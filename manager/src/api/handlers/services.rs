@@ -8,7 +8,6 @@ use crate::api::{
         service::{CreateService, UpdateService, mode_name},
     },
     commit::{WritePlan, commit, require_cluster},
-    filters::Filters,
     ineffective,
     request::ApiRequest,
     resolve,
@@ -16,6 +15,7 @@ use crate::api::{
 };
 use http::StatusCode;
 use serde::Serialize;
+use swarm_engine_api::Filters;
 use swarm_planner::{insert_defaults, remove_service, service_status};
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId};

@@ -3,13 +3,13 @@
 use crate::api::{
     ApiError, Context,
     commit::require_cluster,
-    filters::Filters,
     request::ApiRequest,
     resolve,
     status::{ApiResult, json, json_list},
 };
 use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_engine_api::Filters;
 use swarm_planner::is_up_to_date;
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};

@@ -3,12 +3,15 @@
 //! `null` decodes to the zero value. Field names are case-insensitive unless one matches exactly. Unknown fields are skipped. Unlike serde,
 //! the decoder never accepts an array for a struct. Errors name the field.
 
+use crate::key_case::rename_fields;
 use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess, SeqAccess, Unexpected, VariantAccess, Visitor,
+    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected, IntoDeserializer as _, MapAccess, SeqAccess, Unexpected,
+    VariantAccess, Visitor,
 };
 use serde_json::{Map, Value};
 use std::fmt;
 
+/// Invalid JSON, or JSON that does not fit the type. The message imitates Go's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError {
     reason: DecodeErrorKind,
@@ -88,7 +91,20 @@ fn go_type_name(got: Unexpected<'_>) -> String {
 /// Decodes a JSON document. Empty input decodes like `null`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let value = if bytes.is_empty() { Value::Null } else { parse(bytes)? };
+    decode_value(value)
+}
+
+/// Decodes parsed JSON.
+pub fn decode_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
     T::deserialize(GoDeserializer(value))
+}
+
+/// Decodes a daemon's response, whose keys have the exact case. dockerd writes `null` for an empty list or map.
+pub fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    // Direct decoding is faster and almost always succeeds.
+    serde_json::from_slice(bytes).or_else(|_| {
+        decode_value(serde_json::from_slice(bytes).map_err(|error| DecodeError::new(DecodeErrorKind::Syntax(error.to_string())))?)
+    })
 }
 
 fn parse(bytes: &[u8]) -> Result<Value, DecodeError> {
@@ -192,8 +208,12 @@ impl<'de> Deserializer<'de> for GoDeserializer {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
+        let fields = match self.0 {
+            Value::String(unit_variant) => return visitor.visit_enum(unit_variant.into_deserializer()),
+            Value::Object(fields) => fields,
+            other => return mismatch(&other, &visitor),
+        };
         // Go represents a tagged union as a struct of pointers with exactly one set.
-        let Value::Object(fields) = self.0 else { return mismatch(&self.0, &visitor) };
         let mut set = ObjectAccess::new(fields, variants).fields.filter(|(_, value)| !value.is_null());
         match (set.next(), set.next()) {
             (Some((variant, value)), None) => visitor.visit_enum(Variant { variant, value }),
@@ -225,28 +245,14 @@ impl<'de> SeqAccess<'de> for ArrayAccess {
 }
 
 struct ObjectAccess {
-    fields: std::vec::IntoIter<(String, Value)>,
+    fields: serde_json::map::IntoIter,
     value: Option<(String, Value)>,
 }
 
 impl ObjectAccess {
-    /// Renames fields that match a name in `known` except for case. An exact match takes precedence.
-    fn new(fields: Map<String, Value>, known: &'static [&'static str]) -> Self {
-        let mut named: Vec<(String, Value)> = Vec::with_capacity(fields.len());
-        let mut loose = Vec::new();
-        for (name, value) in fields {
-            let fit = known.iter().find(|k| k.eq_ignore_ascii_case(&name)).filter(|k| **k != name);
-            match fit {
-                Some(fit) => loose.push(((*fit).to_owned(), value)),
-                None => named.push((name, value)),
-            }
-        }
-        for (name, value) in loose {
-            if named.iter().all(|(taken, _)| *taken != name) {
-                named.push((name, value));
-            }
-        }
-        Self { fields: named.into_iter(), value: None }
+    fn new(mut fields: Map<String, Value>, known: &[&str]) -> Self {
+        rename_fields(&mut fields, known);
+        Self { fields: fields.into_iter(), value: None }
     }
 }
 
@@ -304,7 +310,7 @@ impl<'de> VariantAccess<'de> for GoDeserializer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::{GenericResource, ServiceSpec, UpdateConfig};
+    use swarm_types::{GenericResource, NodeDescription, ServiceSpec, UpdateConfig};
 
     fn spec(text: &str) -> Result<ServiceSpec, String> {
         decode::<ServiceSpec>(text.as_bytes()).map_err(|e| e.to_string())
@@ -370,10 +376,29 @@ mod tests {
     }
 
     #[test]
+    fn a_response_may_have_nulls_but_may_not_be_empty() {
+        let text = br#"{"Hostname": "h", "Engine": {"Plugins": null, "Labels": null}, "Resources": null}"#;
+        assert_eq!(decode_response(text), Ok(NodeDescription { hostname: "h".into(), ..NodeDescription::default() }));
+        for bad in ["", r#"{"Hostname": 1}"#] {
+            assert!(decode_response::<NodeDescription>(bad.as_bytes()).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_string_is_a_variant_without_data() {
+        #[derive(Debug, PartialEq, serde::Deserialize)]
+        enum Level {
+            High,
+        }
+        assert_eq!(decode(br#""High""#), Ok(Level::High));
+        assert!(decode::<Level>(br#""Low""#).is_err());
+    }
+
+    #[test]
     fn one_of_several_pointers_is_an_enum() {
         let one: GenericResource = decode(br#"{"DiscreteResourceSpec":{"Kind":"SSD","Value":3},"NamedResourceSpec":null}"#).unwrap();
         assert_eq!(one, GenericResource::Discrete { kind: "SSD".into(), value: 3 });
-        for bad in ["{}", r#"{"DiscreteResourceSpec":{},"NamedResourceSpec":{}}"#, "3", r#"{"Other":{}}"#] {
+        for bad in ["{}", r#"{"DiscreteResourceSpec":{},"NamedResourceSpec":{}}"#, "3", r#""NamedResourceSpec""#, r#"{"Other":{}}"#] {
             assert!(decode::<GenericResource>(bad.as_bytes()).is_err(), "{bad}");
         }
     }

@@ -1,0 +1,15 @@
+//! Reads and writes the parts of an Engine API request as Docker does: JSON bodies, queries, filters and percent-encoded text.
+//!
+//! The agent, the manager and the CLI share these rules, so they agree on what a request means. The crate has no I/O.
+
+mod filters;
+mod go_json;
+mod key_case;
+mod percent;
+mod query;
+
+pub use filters::{FilterError, Filters};
+pub use go_json::{DecodeError, decode, decode_response, decode_value};
+pub use key_case::canonicalize_keys;
+pub use percent::{decode_path, decode_query_component, encode_path, percent_encode};
+pub use query::{Query, QueryError, query_pairs, with_parameter};
