@@ -26,7 +26,7 @@ use std::{
 };
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_protocol::images::{FindImageRequest, ImageName, SearchKind};
-use swarm_types::RegistryAuth;
+use swarm_types::{RegistryAuth, validate::ImageReference};
 use tokio::time::Instant;
 
 /// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this time once.
@@ -38,29 +38,10 @@ const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 /// Covers one scale-up, whose tasks arrive within seconds of each other.
 const FAILURE_CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// Normalizes a reference as the engine prints it: no default registry, and `latest` if it has neither tag nor digest.
+/// Normalizes a reference as the engine prints it: no default registry, and `latest` if it has neither tag nor digest. An id stays
+/// as it is.
 pub(super) fn familiar_reference(image: &str) -> String {
-    if is_image_id(image) {
-        return image.to_owned();
-    }
-    let (name, digest) = match image.split_once('@') {
-        Some((name, digest)) => (name, Some(digest)),
-        None => (image, None),
-    };
-    let name = ["docker.io/", "index.docker.io/"].iter().find_map(|registry| name.strip_prefix(registry)).unwrap_or(name);
-    let name = match name.strip_prefix("library/") {
-        Some(rest) if !rest.contains('/') => rest,
-        _ => name,
-    };
-    match digest {
-        Some(digest) => format!("{name}@{digest}"),
-        None if has_tag(name) => name.to_owned(),
-        None => format!("{name}:latest"),
-    }
-}
-
-fn has_tag(name: &str) -> bool {
-    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
+    ImageReference::parse(image).map_or_else(|_| image.to_owned(), |reference| reference.with_default_tag().familiar())
 }
 
 fn is_image_id(image: &str) -> bool {
@@ -273,7 +254,9 @@ mod tests {
         let pinned = format!("nginx:1.27@sha256:{hex}");
         assert_eq!(familiar_reference(&pinned), pinned);
         assert_eq!(familiar_reference(&format!("docker.io/library/nginx@sha256:{hex}")), format!("nginx@sha256:{hex}"));
-        assert_eq!(familiar_reference(&hex), hex);
+        for id in [hex.clone(), format!("sha256:{hex}")] {
+            assert_eq!(familiar_reference(&id), id);
+        }
         assert!(is_image_id(&format!("sha256:{hex}")) && !is_image_id(&pinned));
     }
 }
