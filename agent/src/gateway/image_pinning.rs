@@ -108,9 +108,7 @@ impl Gateway {
         let is_manager = self.membership.view().manager == ManagerView::Ready;
         let images = self.images.as_ref().filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
         let pinned = async {
-            // The registry of a pulled image is only unavailable. Its copy may be old, and is for one platform.
-            let located = images.locate(name, SearchKind::ForService).await?.filter(|(_, source)| !source.copy.is_in_registry);
-            let Some((stored_name, source)) = located else { return Ok(None) };
+            let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await? else { return Ok(None) };
             let pinned = images.pin(&source, &stored_name).await?;
             tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");
             let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});

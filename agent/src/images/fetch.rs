@@ -6,6 +6,7 @@ use super::{
     config::{ImageConfig, Layer, hex_of},
     engine::EngineImage,
     references::needs_agent_tag,
+    resolution::{Choice, Purpose, choose_image},
     spool::{LayerFile, QUEUED_CHUNKS_MAX, blocking, write_chunks},
 };
 use crate::chain;
@@ -77,15 +78,11 @@ impl Images {
         if has_copy && name.digest().is_some() {
             return Ok(true);
         }
-        // The copy of a tag serves while the node that built the image is away.
         let search = match self.find_sources(request, &transfer).await {
-            Ok(search) if search.sources.first().is_some_and(|first| first.copy.has_name || !has_copy) => search,
-            Ok(FindImageResponse { ignored_worker: Some(hostname), .. }) if !has_copy && !name.has_registry() => {
-                return Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname });
-            }
-            Err(error) if !has_copy => return Err(error),
-            _ => return Ok(has_copy),
+            Err(_) if has_copy => return Ok(true),
+            search => search?,
         };
+        let Choice::Source(..) = choose_image(name, &search, Purpose::Container { has_copy })? else { return Ok(has_copy) };
         let fetched = self.fetch(request, search.sources, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)

@@ -31,6 +31,7 @@ use crate::{backend::Endpoint, chain};
 use config::ImageConfig;
 use engine::ImageEngine;
 use futures_util::future::join_all;
+use resolution::{Choice, Purpose, choose_image, required_search};
 use std::{path::PathBuf, sync::Arc};
 use swarm_protocol::images::{FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
 use tokio::sync::watch;
@@ -74,31 +75,21 @@ impl Images {
         self.tag_times.run(&self.engine).await;
     }
 
-    /// Finds the newest build that a client's name stands for, and returns the name under which its node has it. An image that this
-    /// host has pulled takes precedence. Returns `None` if no node has the image, or sharing is off.
-    ///
-    /// # Errors
-    /// [`ImageError::OnlyOnWorker`] if the only tag is one that does not count.
+    /// Finds the build that [`choose_image`] chooses for a client, and returns the name under which its node has it.
     pub(crate) async fn locate(&self, name: &ImageName, kind: SearchKind) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
         let own = self.locate_here(name).await?;
-        let is_decided = own.as_ref().is_some_and(|own| own.copy.is_in_registry || name.digest().is_some());
-        let request = FindImageRequest::new(name, if is_decided { SearchKind::SettingsOnly } else { kind });
-        let search = self.managers()?.find(&request).await?;
-        let own = own.filter(|_| search.is_sharing_on);
-        // The last of equal elements is the maximum.
-        let best = self.first_verified(&request, search.sources).await.into_iter().chain(own).max_by_key(|source| source.copy.rank());
-        if resolution::considers_deployed(kind, search.is_incomplete, best.as_ref().is_some_and(|best| best.copy.has_name)) {
-            let builds = join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
-            let builds = builds.into_iter().collect::<Result<Vec<_>, _>>()?;
-            let newest = builds.into_iter().flatten().max_by_key(|(_, source)| source.copy.created_at);
-            if let Some(build) = newest.filter(|(_, build)| resolution::prefers_deployed(&build.copy, best.as_ref().map(|best| &best.copy)))
-            {
-                return Ok(Some(build));
+        let request = FindImageRequest::new(name, required_search(name, kind, own.as_ref()));
+        let mut search = self.managers()?.find(&request).await?;
+        search.sources = Vec::from_iter(self.first_verified(&request, search.sources).await);
+        let mut deployed = None::<Vec<_>>;
+        loop {
+            match choose_image(name, &search, Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() })? {
+                Choice::Source(name, source) => return Ok(Some((name.clone(), source.clone()))),
+                Choice::NoSource => return Ok(None),
+                Choice::LocateDeployed => {}
             }
-        }
-        match (best, search.ignored_worker) {
-            (None, Some(hostname)) => Err(ImageError::OnlyOnWorker { name: name.to_string(), hostname }),
-            (best, _) => Ok(best.map(|source| (name.clone(), source))),
+            let builds = join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
+            deployed = Some(builds.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?);
         }
     }
 

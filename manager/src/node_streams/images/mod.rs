@@ -13,9 +13,8 @@ use futures_util::{
 };
 use http::StatusCode;
 use rand::seq::SliceRandom as _;
-use rules::{SharingSettings, image_of, informed_nodes, may_fetch, role_of};
+use rules::{SharingSettings, SourceFilter, admit_sources, image_of, informed_nodes, may_fetch, role_of};
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::Mutex,
@@ -24,7 +23,7 @@ use std::{
 use swarm_protocol::{
     images::{
         FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName, ImageQuery, ImageRequest, ImageSearch,
-        ImageSearchRequest, ImageSource, SearchKind, SearchMethod,
+        ImageSearchRequest, SearchKind, SearchMethod,
     },
     node_stream::OpenStreamQuery,
 };
@@ -40,8 +39,6 @@ const SEARCHES_PER_NODE_MAX: usize = 32;
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Both rounds of a search end before the caller's request times out.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(12);
-/// Bounds the response.
-const SOURCES_MAX: usize = 16;
 
 type Search = Shared<BoxFuture<'static, FindImageResponse>>;
 
@@ -67,24 +64,10 @@ impl NodeStreams {
         check_caller(&state, caller, &name, grant.as_ref())?;
         let query = ImageQuery { name, accepts_registry_digest };
         let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService) && role_of(&state, caller) == Role::Manager;
-        let architecture = |node| state.node(node).map(|node| &node.api.description.platform.architecture);
+        let filter = SourceFilter { name: &query.name, caller, accepts_any_platform: is_client, is_for_registry };
         let select = |mut response: FindImageResponse| {
-            let is_usable = |source: &ImageSource| {
-                let fits = is_client || !source.is_trusted || architecture(source.node) == architecture(caller);
-                fits && (source.node != caller || query.name.digest().is_none())
-            };
-            response.sources.retain(is_usable);
-            if is_for_registry && !response.sources.iter().any(|source| source.is_trusted) {
-                response.sources.clear();
-            }
-            if query.name.digest().is_some() {
-                response.sources.shuffle(&mut rand::rng());
-                response.sources.sort_by_key(|source| role_of(&state, source.node) != Role::Manager);
-            } else {
-                response.sources.sort_by_key(|source| Reverse((source.copy.rank(), source.node)));
-            }
-            response.sources.truncate(SOURCES_MAX);
-            response
+            response.sources.shuffle(&mut rand::rng());
+            FindImageResponse { sources: filter.select(&state, response.sources), ..response }
         };
         // A client may have built the image a moment ago.
         let mut response = select(if is_client { self.search(&query).await } else { self.shared_search(caller, &query)?.await });
@@ -122,11 +105,7 @@ impl NodeStreams {
         let node_count = nodes.len();
         let ImageSearch { sources, response_count, .. } = ask(SearchMethod::ByName, nodes).await;
         response.is_incomplete |= response_count < node_count;
-        for source in sources {
-            let is_trusted =
-                settings.trusts(role_of(&state, source.node), name) && (name.digest().is_none() || query.accepts_registry_digest);
-            response.sources.extend((is_trusted || name.digest().is_some()).then_some(ImageSource { is_trusted, ..source }));
-        }
+        response.sources = admit_sources(&state, query, sources);
         if response.sources.is_empty() && name.digest().is_none() && !settings.searches_workers(name) {
             let workers = all_nodes().into_iter().filter(|node| role_of(&state, *node) == Role::Worker).collect();
             response.ignored_worker = ask(SearchMethod::ByList, workers).await.holders.first().map(|node| hostname(&state, *node));

@@ -1,11 +1,14 @@
 //! Decides which nodes choose the image behind a name, which nodes learn that name, and which nodes may fetch the image. Does no I/O.
 
 use ring::hmac;
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 use subtle::ConstantTimeEq as _;
-use swarm_protocol::images::{ImageGrant, ImageName};
+use swarm_protocol::images::{ImageGrant, ImageName, ImageQuery, ImageSource};
 use swarm_state::State;
 use swarm_types::{ImageSharing, NodeId, Role, SharedSpec};
+
+/// Bounds the response.
+const SOURCES_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SharingSettings {
@@ -34,6 +37,47 @@ impl SharingSettings {
     /// Whether any worker may have built the image.
     pub(super) fn searches_workers(self, name: &ImageName) -> bool {
         self.sharing == ImageSharing::On && !name.has_registry()
+    }
+}
+
+/// Decides which sources are trusted, whatever they claim, and drops the other sources of a tag.
+pub(super) fn admit_sources(state: &State, query: &ImageQuery, mut sources: Vec<ImageSource>) -> Vec<ImageSource> {
+    let settings = SharingSettings::of(state);
+    let is_digest = query.name.digest().is_some();
+    sources.retain_mut(|source| {
+        source.is_trusted = settings.trusts(role_of(state, source.node), &query.name) && (!is_digest || query.accepts_registry_digest);
+        source.is_trusted || is_digest
+    });
+    sources
+}
+
+/// Narrows the admitted sources, which all callers share, to those of one caller.
+pub(super) struct SourceFilter<'a> {
+    pub(super) name: &'a ImageName,
+    pub(super) caller: NodeId,
+    pub(super) accepts_any_platform: bool,
+    /// Whether the digest is a registry's, which needs a trusted source.
+    pub(super) is_for_registry: bool,
+}
+
+impl SourceFilter<'_> {
+    /// Puts the newest build of a tag first. For a digest, puts the managers first and otherwise keeps the order.
+    pub(super) fn select(&self, state: &State, mut sources: Vec<ImageSource>) -> Vec<ImageSource> {
+        let architecture = |node| state.node(node).map(|node| &node.api.description.platform.architecture);
+        sources.retain(|source| {
+            let fits = self.accepts_any_platform || !source.is_trusted || architecture(source.node) == architecture(self.caller);
+            fits && (source.node != self.caller || self.name.digest().is_none())
+        });
+        if self.is_for_registry && !sources.iter().any(|source| source.is_trusted) {
+            sources.clear();
+        }
+        if self.name.digest().is_some() {
+            sources.sort_by_key(|source| role_of(state, source.node) != Role::Manager);
+        } else {
+            sources.sort_by_key(|source| Reverse((source.copy.rank(), source.node)));
+        }
+        sources.truncate(SOURCES_MAX);
+        sources
     }
 }
 
@@ -74,8 +118,9 @@ pub(super) fn image_of(spec: &SharedSpec) -> Option<ImageName> {
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use swarm_protocol::images::ImageCopy;
     use swarm_state::{Batch, Change, Cluster, Object};
-    use swarm_types::{Actor, ClusterId, ContainerSpec, ServiceId, SpecId, TaskId, TaskState, Timestamp};
+    use swarm_types::{Actor, ClusterId, ContainerSpec, Platform, ServiceId, SpecId, TaskId, TaskState, Timestamp};
 
     /// `@1` stands for a digest of ones.
     fn name(text: &str) -> ImageName {
@@ -151,6 +196,42 @@ mod tests {
         ] {
             assert_eq!(informed_nodes(&state, &name(image)), informed.iter().copied().map(node).collect(), "{image}");
             assert_eq!(Vec::from_iter((1..=6).filter(|number| may_fetch(&state, node(*number), &name(image), None))), fetching, "{image}");
+        }
+    }
+
+    /// The source claims to be trusted, and its build is as new as its number is high.
+    fn source(number: u8) -> ImageSource {
+        let time = Timestamp::from_nanos(number.into());
+        let copy = ImageCopy { platform: Platform::default(), has_name: true, is_in_registry: false, created_at: time, tagged_at: time };
+        ImageSource { node: node(number), hostname: String::new(), copy, is_trusted: true }
+    }
+
+    #[test]
+    fn a_worker_is_not_trusted_on_its_own_claim() {
+        for (image, expected) in [("shop", vec![(node(1), true)]), ("shop@1", vec![(node(1), false), (node(2), false)])] {
+            let query = ImageQuery { name: name(image), accepts_registry_digest: false };
+            let admitted = admit_sources(&state(), &query, vec![source(1), source(2)]);
+            assert_eq!(Vec::from_iter(admitted.iter().map(|source| (source.node, source.is_trusted))), expected, "{image}");
+        }
+    }
+
+    #[test]
+    fn a_caller_gets_the_sources_that_it_can_use_in_order() {
+        // Node 6 is unknown, so it has another architecture than all others.
+        for (image, caller, accepts_any_platform, is_for_registry, trusted, expected) in [
+            ("shop", 2, false, false, &[1, 2, 3][..], &[3, 2, 1][..]),
+            ("shop", 6, false, false, &[1, 2, 3], &[]),
+            ("shop", 6, true, false, &[1, 2, 3], &[3, 2, 1]),
+            ("shop@1", 3, false, false, &[], &[1, 2]),
+            ("shop@1", 6, false, false, &[1], &[2, 3]),
+            ("shop@1", 4, false, true, &[1], &[1, 2, 3]),
+            ("shop@1", 4, false, true, &[], &[]),
+            ("shop@1", 6, false, true, &[1], &[]),
+        ] {
+            let filter = SourceFilter { name: &name(image), caller: node(caller), accepts_any_platform, is_for_registry };
+            let sources = [2, 1, 3].map(|number| ImageSource { is_trusted: trusted.contains(&number), ..source(number) });
+            let selected = Vec::from_iter(filter.select(&state(), sources.into()).iter().map(|source| source.node));
+            assert_eq!(selected, Vec::from_iter(expected.iter().copied().map(node)), "{image} {caller} {trusted:?}");
         }
     }
 
