@@ -73,15 +73,6 @@ impl State {
                     }
                     if let Key::Spec(id) = key {
                         specs_deleted.push(id);
-                        // The use count is checked at the end of the batch and must survive until then.
-                        let uses = self.spec_uses.get(&id).copied();
-                        let old = self.delete(key);
-                        if let Some(uses) = uses {
-                            self.spec_uses.insert(id, uses);
-                        }
-                        self.changed.insert(key.table(), index);
-                        applied.events.push(Event { key, old, new: None });
-                        continue;
                     }
                     if let Key::Network(id) = key
                         && self.addresses_of(id).next().is_some()
@@ -94,7 +85,8 @@ impl State {
             self.changed.insert(key.table(), index);
             applied.events.push(Event { key, old, new });
         }
-        self.check_deleted_specs(specs_deleted)
+        // A later change of the batch may release a deleted template.
+        specs_deleted.into_iter().find(|id| self.spec_uses(*id) > 0).map_or(Ok(()), |id| Err(Conflict::Spec(id)))
     }
 
     /// Stores a network whose cursors or quarantine alone changed, and returns whether that was the case. The version stays the same, so
@@ -106,16 +98,6 @@ impl State {
             self.put(object.clone());
         }
         only_hints
-    }
-
-    fn check_deleted_specs(&mut self, deleted: Vec<SpecId>) -> Result<(), Conflict> {
-        for id in deleted {
-            if self.spec_uses.get(&id).copied().unwrap_or(0) > 0 {
-                return Err(Conflict::Spec(id));
-            }
-            self.spec_uses.remove(&id);
-        }
-        Ok(())
     }
 
     fn check_guard(&self, guard: Guard) -> Result<(), Conflict> {
@@ -137,9 +119,7 @@ impl State {
     fn check_object(&self, object: &Object, by: Actor) -> Result<(), Conflict> {
         match object {
             Object::Service(service) => {
-                if let Some(holder) = self.service_named(&service.current.spec.name).filter(|s| s.id != service.id) {
-                    return Err(Conflict::NameTaken { holder: Key::Service(holder.id) });
-                }
+                require_free_name(self.services.name_holder(service).map(Key::Service))?;
                 self.check_spec(service.current.template)?;
                 self.check_endpoint(service)?;
                 service.previous.as_ref().map_or(Ok(()), |p| self.check_spec(p.template))
@@ -159,19 +139,9 @@ impl State {
                 }
                 Ok(())
             }
-            Object::Network(network) if network.is_removed() => Ok(()),
-            Object::Network(network) => match self.network_named(&network.spec.name).filter(|n| n.id != network.id) {
-                Some(holder) => Err(Conflict::NameTaken { holder: Key::Network(holder.id) }),
-                None => Ok(()),
-            },
-            Object::Secret(secret) => match self.secret_named(&secret.spec.name).filter(|s| s.id != secret.id) {
-                Some(holder) => Err(Conflict::NameTaken { holder: Key::Secret(holder.id) }),
-                None => Ok(()),
-            },
-            Object::Config(config) => match self.config_named(&config.spec.name).filter(|c| c.id != config.id) {
-                Some(holder) => Err(Conflict::NameTaken { holder: Key::Config(holder.id) }),
-                None => Ok(()),
-            },
+            Object::Network(network) => require_free_name(self.networks.name_holder(network).map(Key::Network)),
+            Object::Secret(secret) => require_free_name(self.secrets.name_holder(secret).map(Key::Secret)),
+            Object::Config(config) => require_free_name(self.configs.name_holder(config).map(Key::Config)),
             Object::Cluster(_) | Object::Node(_) | Object::Spec(_) => Ok(()),
         }
     }
@@ -189,7 +159,7 @@ impl State {
         match self.address_holder(network, address) {
             Some(other) if other != holder => Err(Conflict::AddressTaken { network, address, holder: other }),
             Some(_) => Ok(()),
-            None if self.networks.contains_key(&network) => Ok(()),
+            None if self.network(network).is_some() => Ok(()),
             None => Err(Conflict::Network(network)),
         }
     }
@@ -197,6 +167,10 @@ impl State {
     fn check_spec(&self, id: SpecId) -> Result<(), Conflict> {
         if self.specs.contains_key(&id) { Ok(()) } else { Err(Conflict::Spec(id)) }
     }
+}
+
+fn require_free_name(holder: Option<Key>) -> Result<(), Conflict> {
+    holder.map_or(Ok(()), |holder| Err(Conflict::NameTaken { holder }))
 }
 
 /// Sets the object's version to the log index.

@@ -16,6 +16,7 @@ pub mod change;
 mod claims;
 mod id_map;
 mod name;
+mod named_table;
 pub mod objects;
 mod payload_table;
 mod row_index;

@@ -1,5 +1,6 @@
 //! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
 
+use crate::named_table::Named;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -211,6 +212,18 @@ impl Service {
     }
 }
 
+impl Named for Service {
+    type Id = ServiceId;
+
+    fn id(&self) -> ServiceId {
+        self.id
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.current.spec.name)
+    }
+}
+
 /// The updater's record of a running update, which survives a leader change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
@@ -330,6 +343,18 @@ impl Network {
     /// Whether at most the cursors and the quarantine differ. They are hints for the allocator and do not raise the version.
     pub(crate) fn differs_in_hints_only(&self, other: &Self) -> bool {
         self.has_same_config(other) && self.created_at == other.created_at && self.removed_at == other.removed_at
+    }
+}
+
+impl Named for Network {
+    type Id = NetworkId;
+
+    fn id(&self) -> NetworkId {
+        self.id
+    }
+
+    fn name(&self) -> Option<&str> {
+        (!self.is_removed()).then_some(&self.spec.name)
     }
 }
 

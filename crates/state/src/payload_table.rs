@@ -22,6 +22,11 @@ impl<Id: Hash + Eq + Copy> PayloadTable<Id> {
         self.by_name.candidates(key.hash()).filter_map(|row| self.rows.at(row)).find(|object| NameKey::of(&object.spec.name) == key)
     }
 
+    /// Returns the other object that has the name of `object`.
+    pub(crate) fn name_holder(&self, object: &PayloadObject<Id>) -> Option<Id> {
+        self.named(&object.spec.name).map(|holder| holder.id).filter(|holder| *holder != object.id)
+    }
+
     /// Stores an object and returns the one that it replaces.
     pub(crate) fn insert(&mut self, new: Arc<PayloadObject<Id>>) -> Option<Arc<PayloadObject<Id>>> {
         let hash = NameKey::of(&new.spec.name).hash();

@@ -39,39 +39,41 @@ pub enum SnapshotError {
 }
 
 impl State {
-    /// Writes the whole state. After an error the output is unusable.
+    /// Writes the whole state, for a snapshot or a backup. After an error the output is unusable.
+    #[deny(unused_variables, reason = "a table that is not written would be lost")]
     pub fn write_to(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
+        // The pattern has no `..`, so a new field does not compile until it is listed. Only the indexes that `put` rebuilds get a `_`.
+        let Self {
+            applied,
+            changed,
+            cluster,
+            secrets,
+            configs,
+            specs,
+            networks,
+            nodes,
+            services,
+            tasks,
+            managers: _,
+            ports: _,
+            addresses: _,
+            spec_uses: _,
+        } = self;
+        let sections = [
+            Section::new(cluster.iter().len(), cluster.iter(), Object::Cluster),
+            Section::new(secrets.rows.len(), secrets.rows.values(), Object::Secret),
+            Section::new(configs.rows.len(), configs.rows.values(), Object::Config),
+            Section::new(specs.len(), specs.values(), Object::Spec),
+            Section::new(networks.len(), networks.values(), Object::Network),
+            Section::new(nodes.len(), nodes.values(), Object::Node),
+            Section::new(services.len(), services.values(), Object::Service),
+            Section::new(tasks.len(), tasks.values(), Object::Task),
+        ];
         out.write_all(&[FORMAT])?;
-        let payloads = self.secrets.rows.len() + self.configs.rows.len();
-        let lists = self.specs.len() + self.nodes.len() + self.services.len() + self.tasks.len() + self.networks.len() + payloads;
-        let objects = (lists + usize::from(self.cluster.is_some())) as u64;
-        let changed = self.changed.iter().map(|(t, i)| (*t, *i)).collect();
-        write_frame(out, &Header { applied: self.applied, objects, changed })?;
-        if let Some(cluster) = &self.cluster {
-            write_frame(out, &Object::Cluster(Arc::clone(cluster)))?;
-        }
-        for secret in self.secrets() {
-            write_frame(out, &Object::Secret(Arc::clone(secret)))?;
-        }
-        for config in self.configs() {
-            write_frame(out, &Object::Config(Arc::clone(config)))?;
-        }
-        for spec in self.specs.values() {
-            write_frame(out, &Object::Spec(Arc::clone(spec)))?;
-        }
-        for network in self.networks.values() {
-            write_frame(out, &Object::Network(Arc::clone(network)))?;
-        }
-        for node in self.nodes.values() {
-            write_frame(out, &Object::Node(Arc::clone(node)))?;
-        }
-        for service in self.services.values() {
-            write_frame(out, &Object::Service(Arc::clone(service)))?;
-        }
-        for task in self.tasks.values() {
-            write_frame(out, &Object::Task(Arc::clone(task)))?;
-        }
-        Ok(())
+        let objects = sections.iter().map(|section| section.len as u64).sum();
+        let changed = changed.iter().map(|(table, index)| (*table, *index)).collect();
+        write_frame(out, &Header { applied: *applied, objects, changed })?;
+        sections.into_iter().flat_map(|section| section.objects).try_for_each(|object| write_frame(out, &object))
     }
 
     /// Returns the size of a snapshot. Takes about as long as [`write_to`](Self::write_to).
@@ -107,6 +109,18 @@ impl State {
     }
 }
 
+/// The objects of one table.
+struct Section<'a> {
+    len: usize,
+    objects: Box<dyn Iterator<Item = Object> + 'a>,
+}
+
+impl<'a> Section<'a> {
+    fn new<T: 'a>(len: usize, values: impl Iterator<Item = &'a Arc<T>> + 'a, to_object: fn(Arc<T>) -> Object) -> Self {
+        Self { len, objects: Box::new(values.cloned().map(to_object)) }
+    }
+}
+
 struct ByteCounter(u64);
 
 impl Write for ByteCounter {
@@ -139,26 +153,4 @@ fn read_frame<T: serde::de::DeserializeOwned>(input: &mut impl Read) -> Result<T
     let mut bytes = vec![0; length];
     input.read_exact(&mut bytes)?;
     Ok(rmp_serde::from_slice(&bytes)?)
-}
-
-/// Compares tables and indexes, for tests and self-checks.
-impl PartialEq for State {
-    fn eq(&self, other: &Self) -> bool {
-        self.applied == other.applied
-            && self.cluster == other.cluster
-            && self.nodes == other.nodes
-            && self.managers == other.managers
-            && self.services == other.services
-            && self.tasks == other.tasks
-            && self.specs == other.specs
-            && self.secrets == other.secrets
-            && self.configs == other.configs
-            && self.services_by_name == other.services_by_name
-            && self.networks == other.networks
-            && self.networks_by_name == other.networks_by_name
-            && self.ports == other.ports
-            && self.addresses == other.addresses
-            && self.changed == other.changed
-            && self.specs.keys().all(|id| self.spec_uses(*id) == other.spec_uses(*id))
-    }
 }

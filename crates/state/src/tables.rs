@@ -3,7 +3,7 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, name::NameKey, payload_table::PayloadTable,
+    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable, payload_table::PayloadTable,
     task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
@@ -13,26 +13,24 @@ use swarm_types::{Config, ConfigId, NetworkId, NodeId, PortProtocol, Secret, Sec
 /// The replicated state at one log index. A clone costs a few reference counts.
 ///
 /// Invariants: the indexes match the tables, and the template of every task and service is stored.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
     pub(crate) applied: u64,
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
     /// The nodes that have a manager address.
     pub(crate) managers: OrdSet<NodeId>,
-    pub(crate) services: OrdMap<ServiceId, Arc<Service>>,
+    pub(crate) services: NamedTable<Service>,
     pub(crate) tasks: TaskTable,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
     pub(crate) secrets: PayloadTable<SecretId>,
     pub(crate) configs: PayloadTable<ConfigId>,
-    pub(crate) services_by_name: OrdMap<NameKey, ServiceId>,
-    pub(crate) networks: OrdMap<NetworkId, Arc<Network>>,
-    pub(crate) networks_by_name: OrdMap<NameKey, NetworkId>,
+    pub(crate) networks: NamedTable<Network>,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
     pub(crate) addresses: OrdMap<(NetworkId, IpAddr), Key>,
-    /// The number of references to each template. A zero entry stays until the template is deleted.
+    /// The number of references to each template. No entry is zero.
     pub(crate) spec_uses: OrdMap<SpecId, u64>,
     /// Log index of the last change of each table.
     pub(crate) changed: OrdMap<Table, u64>,
@@ -88,7 +86,7 @@ impl State {
 
     #[must_use]
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
-        self.services.get(self.services_by_name.get(&NameKey::of(name))?)
+        self.services.named(name)
     }
 
     pub fn services(&self) -> impl DoubleEndedIterator<Item = &Arc<Service>> {
@@ -137,7 +135,7 @@ impl State {
     /// Ignores removed networks.
     #[must_use]
     pub fn network_named(&self, name: &str) -> Option<&Arc<Network>> {
-        self.networks.get(self.networks_by_name.get(&NameKey::of(name))?)
+        self.networks.named(name)
     }
 
     /// Includes removed networks.
@@ -196,7 +194,7 @@ impl State {
     }
 
     pub fn unused_specs(&self) -> impl Iterator<Item = SpecId> {
-        self.specs.keys().copied().filter(|id| self.spec_uses.get(id).copied().unwrap_or(0) == 0)
+        self.specs.keys().copied().filter(|id| !self.spec_uses.contains_key(id))
     }
 
     #[must_use]
@@ -268,26 +266,15 @@ impl State {
                 self.nodes.insert(new.api.id, new).map(Object::Node)
             }
             Object::Spec(new) => self.specs.insert(new.id, new).map(Object::Spec),
-            Object::Network(new) => {
-                let old = self.networks.insert(new.id, Arc::clone(&new));
-                if let Some(old) = &old {
-                    self.unindex_network_name(old);
-                }
-                if !new.is_removed() {
-                    self.networks_by_name.insert(NameKey::of(&new.spec.name), new.id);
-                }
-                old.map(Object::Network)
-            }
+            Object::Network(new) => self.networks.insert(new).map(Object::Network),
             Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
             Object::Service(new) => {
-                let old = self.services.insert(new.id, Arc::clone(&new));
+                let old = self.services.insert(Arc::clone(&new));
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
-                    self.services_by_name.remove(&NameKey::of(&old.current.spec.name));
                 }
-                self.services_by_name.insert(NameKey::of(&new.current.spec.name), new.id);
                 if old.as_ref().is_none_or(|old| old.endpoint != new.endpoint) {
                     if let Some(old) = &old {
                         self.release_endpoint(old);
@@ -318,16 +305,13 @@ impl State {
                 self.managers.remove(&id);
                 self.nodes.remove(&id).map(Object::Node)
             }
-            Key::Spec(id) => {
-                self.spec_uses.remove(&id);
-                self.specs.remove(&id).map(Object::Spec)
-            }
+            Key::Spec(id) => self.specs.remove(&id).map(Object::Spec),
+            Key::Network(id) => self.networks.remove(&id).map(Object::Network),
             Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);
-                self.services_by_name.remove(&NameKey::of(&old.current.spec.name));
                 self.release_endpoint(&old);
                 Some(Object::Service(old))
             }
@@ -337,18 +321,6 @@ impl State {
                 self.use_spec(old.spec, -1);
                 Some(Object::Task(old))
             }
-            Key::Network(id) => {
-                let old = self.networks.remove(&id)?;
-                self.unindex_network_name(&old);
-                Some(Object::Network(old))
-            }
-        }
-    }
-
-    /// Another network may already use the name of a removed one.
-    fn unindex_network_name(&mut self, network: &Network) {
-        if !network.is_removed() {
-            self.networks_by_name.remove(&NameKey::of(&network.spec.name));
         }
     }
 
@@ -394,5 +366,8 @@ impl State {
     fn use_spec(&mut self, id: SpecId, by: i64) {
         let uses = self.spec_uses.entry(id).or_insert(0);
         *uses = uses.checked_add_signed(by).expect("a template is released only after it was referenced");
+        if *uses == 0 {
+            self.spec_uses.remove(&id);
+        }
     }
 }
