@@ -29,6 +29,7 @@ pub mod raft;
 pub mod recovery;
 pub mod server;
 pub mod store;
+pub mod version_gate;
 
 pub use swarm_types::error_chain::chain;
 

@@ -1,13 +1,15 @@
 //! The interface to the replicated state for all modules of the manager: read the state, watch changes, propose batches.
 
 use crate::disk_space::WriteClass;
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
-use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, State};
+use crate::version_gate::{self, FeatureUnavailable, MemberVersion};
+use futures_util::future::join_all;
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, Object, Requirement, State};
 use swarm_types::{
     Actor, NodeId, RemoteManager, Version,
     limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
 };
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Mutex, MutexGuard, broadcast, watch};
 
 /// A read fails if this manager does not apply the read index within this time, for example because it is partitioned.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -86,6 +88,9 @@ pub enum ProposeError {
     /// Nothing was stored.
     #[error(transparent)]
     TooLarge(#[from] Box<BatchTooLarge>),
+    /// Nothing was stored.
+    #[error(transparent)]
+    Unavailable(#[from] Box<FeatureUnavailable>),
     /// The leader's disk is full. Nothing was stored.
     #[error("{0}")]
     DiskFull(String),
@@ -170,6 +175,8 @@ pub trait Log: Send + Sync {
     fn read_index(&self) -> LogFuture<'_, Result<u64, ReadError>>;
     /// The managers, by Raft's membership.
     fn peers(&self) -> Vec<Peer>;
+    /// Queries the version that a member runs. Returns `None` if the member does not respond.
+    fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>>;
 }
 
 /// The writing end, held by the state machine: publishes each applied entry.
@@ -237,13 +244,22 @@ pub struct Store {
     non_payload_events: broadcast::Sender<Arc<Committed>>,
     leadership: watch::Receiver<Leadership>,
     log: Arc<dyn Log>,
+    membership_lock: Arc<Mutex<()>>,
 }
 
 impl Store {
     #[must_use]
     pub fn new(publisher: &Publisher, leadership: watch::Receiver<Leadership>, log: Arc<dyn Log>) -> Self {
         let (state, cluster) = (publisher.state.subscribe(), publisher.cluster.subscribe());
-        Self { state, cluster, events: publisher.events.clone(), non_payload_events: publisher.non_payload_events.clone(), leadership, log }
+        Self {
+            state,
+            cluster,
+            events: publisher.events.clone(),
+            non_payload_events: publisher.non_payload_events.clone(),
+            leadership,
+            log,
+            membership_lock: Arc::default(),
+        }
     }
 
     /// Returns a store with a wrapped log. The simulation injects faults this way.
@@ -289,8 +305,43 @@ impl Store {
     }
 
     /// Replicates the batch and returns once it is applied here. If the future is dropped, the batch may still commit.
+    ///
+    /// The first batch with a feature of a newer release must pass the [`version_gate`].
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
+        let requirement = Requirement::unmet(&self.state.borrow(), &batch);
+        if let Some(requirement) = requirement {
+            Box::pin(self.raise_min_release(&requirement)).await?;
+        }
         self.log.propose(batch).await
+    }
+
+    /// The new minimum has a log entry of its own, which an older manager can decode and report before it meets an unknown kind.
+    async fn raise_min_release(&self, requirement: &Requirement) -> Result<(), ProposeError> {
+        let _guard = self.lock_membership().await;
+        let query = async |peer: Peer| (peer.raft_id, self.log.member_version(&peer).await);
+        let mut versions: BTreeMap<_, _> = join_all(self.peers().into_iter().map(query)).await.into_iter().collect();
+        let state = self.state();
+        if state.min_release() >= requirement.release {
+            return Ok(());
+        }
+        let member = |peer: Peer| {
+            let hostname = state.node(peer.node_id).map(|node| node.api.description.hostname.clone()).filter(|name| !name.is_empty());
+            MemberVersion { node: hostname.unwrap_or_else(|| peer.node_id.to_string()), version: versions.remove(&peer.raft_id).flatten() }
+        };
+        // The members are listed again, because another leader may have added one during the queries.
+        let members: Vec<_> = self.peers().into_iter().map(member).collect();
+        version_gate::check_members(requirement, &members).map_err(Box::new)?;
+        let stored = state.cluster().ok_or(ProposeError::NotLeader(None))?;
+        let cluster = Cluster { min_release: Some(requirement.release), ..(**stored).clone() };
+        let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
+        self.log.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await?;
+        tracing::info!(release = %requirement.release, feature = %requirement.feature, "all managers need this release from now on");
+        Ok(())
+    }
+
+    /// Serializes the changes of the Raft membership and of the minimum release, so that no older manager joins between query and commit.
+    pub(crate) async fn lock_membership(&self) -> MutexGuard<'_, ()> {
+        self.membership_lock.lock().await
     }
 
     /// Stores changes that need not be stored together: as one batch, or in order as several if they are too large for one.
@@ -338,7 +389,9 @@ impl Store {
 
 /// A log without Raft, for tests of the other modules.
 pub mod testing {
-    use super::{Batch, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version};
+    use super::{
+        BTreeMap, Batch, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError, Publisher, ReadError, State, Store, Version,
+    };
     use std::sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -350,6 +403,7 @@ pub mod testing {
         state: Mutex<State>,
         publisher: Publisher,
         peers: Mutex<Vec<Peer>>,
+        versions: Mutex<BTreeMap<u64, String>>,
         reads_blocked: AtomicBool,
         /// The number of acknowledged entries that this log lacks.
         lag: AtomicU64,
@@ -363,6 +417,7 @@ pub mod testing {
                 state: Mutex::new(state.clone()),
                 publisher: Publisher::new(state),
                 peers: Mutex::default(),
+                versions: Mutex::default(),
                 reads_blocked: AtomicBool::new(false),
                 lag: AtomicU64::new(0),
             });
@@ -379,6 +434,11 @@ pub mod testing {
         /// Makes this log lag behind the read index, as on a partitioned manager.
         pub fn set_lag(&self, entries: u64) {
             self.lag.store(entries, Ordering::Relaxed);
+        }
+
+        /// Sets the versions of the members by Raft id. The other members do not respond.
+        pub fn set_versions(&self, versions: impl IntoIterator<Item = (u64, &'static str)>) {
+            *self.versions.lock().expect("the lock is not poisoned") = versions.into_iter().map(|(id, text)| (id, text.into())).collect();
         }
 
         /// Sets the result of [`Store::peers`].
@@ -412,13 +472,16 @@ pub mod testing {
         fn peers(&self) -> Vec<Peer> {
             self.peers.lock().expect("the lock is not poisoned").clone()
         }
+
+        fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>> {
+            Box::pin(async { self.versions.lock().expect("the lock is not poisoned").get(&peer.raft_id).cloned() })
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_state::Object;
     use swarm_types::{Config, ConfigId, PayloadSpec, Timestamp, limits::BATCH_BYTES_MAX};
 
     fn config(n: u8, bytes: usize) -> Change {

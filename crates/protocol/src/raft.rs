@@ -58,7 +58,7 @@ pub struct MemberStatus {
     /// Whether the clocks of the other managers contradict this member's clock.
     #[serde(default)]
     pub has_clock_fault: bool,
-    /// The member's release, such as `0.1.0`. A later release must not store new fields until every member reports that release.
+    /// The member's version, such as `0.1.0`. The leader's version gate reads it.
     #[serde(default)]
     pub version: String,
     /// Whether the member is about to restart for an upgrade.

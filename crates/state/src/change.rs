@@ -4,7 +4,8 @@ use crate::{Cluster, Network, Node, Service, Task};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, Config, ConfigId, NetworkId, NodeId, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, TaskState, Version,
+    Actor, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, TaskState,
+    Version,
 };
 
 /// One log entry. Each batch succeeds or fails on its own.
@@ -150,6 +151,17 @@ impl Key {
             Self::Network(_) => Table::Networks,
             Self::Secret(_) => Table::Secrets,
             Self::Config(_) => Table::Configs,
+        }
+    }
+}
+
+impl Table {
+    /// Returns the first release that has the table.
+    pub(crate) fn since(self) -> Release {
+        match self {
+            Self::Cluster | Self::Nodes | Self::Services | Self::Tasks | Self::Specs | Self::Networks | Self::Secrets | Self::Configs => {
+                Release::FIRST
+            }
         }
     }
 }

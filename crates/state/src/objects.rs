@@ -5,8 +5,8 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
-    ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, RemoteManager, Role,
-    ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+    ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, Release, RemoteManager,
+    Role, ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
 use thin_vec::ThinVec;
 
@@ -49,6 +49,9 @@ pub struct Cluster {
     /// The time at which a client last reported a saved backup. Only the metrics use it, so an older manager may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up_at: Option<Timestamp>,
+    /// The newest release whose features the version gate has admitted. `None` stands for [`Release::FIRST`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_release: Option<Release>,
 }
 
 /// A manager of a newer epoch of the same cluster.
@@ -111,6 +114,7 @@ impl Cluster {
             superseded_by: None,
             restored_at: None,
             backed_up_at: None,
+            min_release: None,
         }
     }
 
@@ -202,6 +206,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether the current or the previous spec has the label with this value.
+    #[must_use]
+    pub fn has_stored_label(&self, name: &str, value: &str) -> bool {
+        std::iter::once(&self.current).chain(&self.previous).any(|stored| stored.spec.labels.get(name).is_some_and(|own| own == value))
+    }
+
     /// Returns the parsed VIPs.
     pub fn virtual_addresses(&self) -> impl Iterator<Item = (NetworkId, std::net::IpAddr)> {
         let read = |vip: &swarm_types::VirtualIp| {

@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{Object, State};
+use crate::{NewerState, Object, State};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -32,6 +32,8 @@ pub enum SnapshotError {
     /// An object is larger than [`SNAPSHOT_OBJECT_BYTES_MAX`], or the stream is not a snapshot.
     #[error("snapshot holds an object of {0} bytes")]
     Length(usize),
+    #[error(transparent)]
+    Newer(#[from] NewerState),
     #[error("could not encode an object of the snapshot")]
     Encode(#[from] rmp_serde::encode::Error),
     #[error("could not decode an object of the snapshot")]
@@ -99,7 +101,7 @@ impl State {
             for first in (0..header.objects).step_by(GROUP_OBJECTS.into()) {
                 let count = (header.objects - first).min(GROUP_OBJECTS.into());
                 // The scope reports the panic of a receiver that is gone.
-                drop(objects_tx.send((0..count).map(|_| read_frame(input)).collect::<Result<_, _>>()?));
+                drop(objects_tx.send((0..count).map(|_| read_object(input)).collect::<Result<_, _>>()?));
             }
             drop(objects_tx);
             Ok::<_, SnapshotError>(())
@@ -141,6 +143,15 @@ fn write_frame<T: Serialize>(out: &mut impl Write, value: &T) -> Result<(), Snap
     out.write_all(&length.ok_or(SnapshotError::Length(bytes.len()))?.to_be_bytes())?;
     out.write_all(&bytes)?;
     Ok(())
+}
+
+/// The cluster is the first object, so an older release stops before it meets an unknown kind.
+fn read_object(input: &mut impl Read) -> Result<Object, SnapshotError> {
+    let object = read_frame(input)?;
+    if let Object::Cluster(cluster) = &object {
+        cluster.check_release()?;
+    }
+    Ok(object)
 }
 
 fn read_frame<T: serde::de::DeserializeOwned>(input: &mut impl Read) -> Result<T, SnapshotError> {

@@ -8,7 +8,9 @@ use crate::{
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
-use swarm_types::{Config, ConfigId, NetworkId, NodeId, PortProtocol, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version};
+use swarm_types::{
+    Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
+};
 
 /// The replicated state at one log index. A clone costs a few reference counts.
 ///
@@ -58,6 +60,12 @@ impl State {
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
+    }
+
+    /// Returns the release that every manager must have. It never decreases.
+    #[must_use]
+    pub fn min_release(&self) -> Release {
+        self.cluster().and_then(|cluster| cluster.min_release).unwrap_or(Release::FIRST)
     }
 
     #[must_use]

@@ -13,8 +13,10 @@
 mod api_version;
 mod backoff;
 pub mod error_chain;
+mod extensions;
 pub mod ids;
 mod parse_text;
+mod release;
 pub mod text_enum;
 pub mod time;
 
@@ -30,6 +32,7 @@ pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
+pub use extensions::{Extensions, MalformedLabel};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;
@@ -40,6 +43,7 @@ pub use objects::tunnel::TunnelEndpoint;
 pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};
 pub use payload::*;
 pub use registry_auth::*;
+pub use release::Release;
 pub use responses::finding::{Finding, Severity};
 pub use responses::{backup, diagnosis, distribution, network_inspection};
 pub use service::*;

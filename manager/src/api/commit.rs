@@ -53,6 +53,7 @@ pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) 
             Err(ProposeError::NotLeader(_)) => return Err(ApiError::NotLeading),
             Err(ProposeError::Unconfirmed) => return Err(ApiError::Unconfirmed),
             Err(ProposeError::TooLarge(refused)) => return Err(ApiError::TooLarge(refused)),
+            Err(ProposeError::Unavailable(error)) => return Err(ApiError::Unavailable(error)),
             Err(ProposeError::DiskFull(reason)) => return Err(ApiError::DiskFull(reason)),
             Err(ProposeError::Closed(reason)) => return Err(ApiError::Closed(reason)),
         }

@@ -5,12 +5,14 @@
 use swarm_planner::is_spread_descriptor;
 use swarm_state::State;
 use swarm_types::{
-    ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS,
-    ServiceSpec, SwarmSpec, validate::complete_swarm,
+    ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU,
+    OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec, validate::complete_swarm,
 };
 
 /// The first Docker Engine that knows the start interval of a health check.
 const START_INTERVAL_ENGINE_MAJOR: u32 = 25;
+/// A near miss of one of our labels has at most one typing error per this many characters of that label.
+const CHARACTERS_PER_TYPO: usize = 8;
 const OVERLAY_OPTIONS: [&str; 5] =
     [OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, "com.docker.network.enable_ipv4"];
 
@@ -37,6 +39,9 @@ const CONTAINER: &[Rule<ContainerSpec>] = &[
     ("the credential spec has no effect on Linux", |c| c.privileges.iter().any(|p| p.credential_spec.is_some())),
     ("only the first name after the address of a host entry has an effect", |c| c.hosts.iter().any(|h| h.split_whitespace().count() != 2)),
     ("a fraction of a second in the stop grace period has no effect", |c| c.stop_grace_period.is_some_and(|ns| ns % 1_000_000_000 != 0)),
+    ("a setting in a swarm.* label of the container has no effect; set it on the service, in a stack file under deploy.labels", |c| {
+        Extensions::label_names().any(|name| c.labels.contains_key(name))
+    }),
     ("a seccomp profile has no effect unless the mode is custom", |c| {
         c.privileges.iter().flat_map(|p| &p.seccomp).any(|seccomp| seccomp.mode != "custom" && !seccomp.profile.is_empty())
     }),
@@ -53,7 +58,7 @@ const SWARM: &[Rule<SwarmSpec>] = &[
 ];
 
 pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings: Vec<String> = matching(SERVICE, spec).collect();
+    let mut warnings: Vec<String> = matching(SERVICE, spec).chain(label_warnings(&spec.labels)).collect();
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
     let has_start_interval = container.healthcheck.as_ref().is_some_and(|health| health.start_interval != 0);
@@ -64,6 +69,21 @@ pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
         ));
     }
     warnings
+}
+
+/// Names the near misses of our labels, and the malformed labels that an earlier release has stored.
+fn label_warnings(labels: &Labels) -> impl Iterator<Item = String> {
+    let others = labels.keys().filter(|name| Extensions::label_names().all(|own| own != *name));
+    let near_misses = others.filter_map(|name| Some(format!("the label {name} has no effect; did you mean {}?", similar_label(name)?)));
+    let (_, malformed) = Extensions::parse(labels);
+    near_misses.chain(malformed.into_iter().map(|error| format!("{error}; the label has no effect")))
+}
+
+fn similar_label(name: &str) -> Option<&'static str> {
+    Extensions::label_names().find(|own| {
+        let typos_max = own.len() / CHARACTERS_PER_TYPO;
+        name.len().abs_diff(own.len()) <= typos_max && strsim::osa_distance(&name.to_lowercase(), own) <= typos_max
+    })
 }
 
 /// Returns an empty text if all options have an effect. The engines interpret the options of other drivers.

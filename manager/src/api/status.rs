@@ -1,7 +1,7 @@
 //! Defines the API's errors, and maps them to status codes and messages.
 
 use super::{json_chunks::JsonChunks, resolve::ResolveError, unsupported::UnsupportedFeature};
-use crate::{ca::rotation::RotationError, store::BatchTooLarge};
+use crate::{ca::rotation::RotationError, store::BatchTooLarge, version_gate::FeatureUnavailable};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -13,7 +13,7 @@ use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_types::{
-    NodeId, ServiceId,
+    MalformedLabel, NodeId, ServiceId,
     limits::REQUEST_BYTES_MAX,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
 };
@@ -100,6 +100,10 @@ pub enum ApiError {
     Invalid(#[from] InvalidSpec),
     #[error(transparent)]
     Constraint(#[from] ConstraintError),
+    #[error(transparent)]
+    Label(#[from] MalformedLabel),
+    #[error(transparent)]
+    Unavailable(Box<FeatureUnavailable>),
     /// A template in the container spec cannot be expanded.
     #[error("{0}")]
     Template(String),
@@ -238,7 +242,9 @@ impl ApiError {
             Self::Reference(_) | Self::PayloadsMissing { .. } | Self::Payload(_) | Self::PayloadInUse { .. } | Self::OnlyLabels => {
                 WireFormat::Rpc(InvalidArgument)
             }
-            Self::Invalid(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => WireFormat::Rpc(InvalidArgument),
+            Self::Invalid(_) | Self::Label(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => {
+                WireFormat::Rpc(InvalidArgument)
+            }
             Self::Swarm(InvalidSwarmSpec::CertExpiry | InvalidSwarmSpec::Heartbeat | InvalidSwarmSpec::JoinTimeout) => {
                 WireFormat::Rpc(InvalidArgument)
             }
@@ -259,7 +265,7 @@ impl ApiError {
                 CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => WireFormat::Rpc(FailedPrecondition),
             },
             Self::ExplicitIngress(_) => WireFormat::Rpc(InvalidArgument),
-            Self::NetworkInUse(_) | Self::NoIngress => WireFormat::Rpc(FailedPrecondition),
+            Self::NetworkInUse(_) | Self::NoIngress | Self::Unavailable(_) => WireFormat::Rpc(FailedPrecondition),
             Self::Rename | Self::ModeChange => WireFormat::Rpc(Unimplemented),
             Self::NoPreviousSpec(_)
             | Self::RemoveManager(_)

@@ -236,7 +236,7 @@ pub async fn member_removed(State(routes): State<RaftRoutes>, Msgpack(raft_id): 
 /// Adds the calling manager to the group, and returns its recorded address.
 ///
 /// # Errors
-/// 403 for a request about another node, 421 with the leader's address on a follower.
+/// 403 for a request about another node or from too old a release, 421 with the leader's address on a follower.
 pub async fn join(
     State(routes): State<RaftRoutes>,
     Extension(peer): Extension<Peer>,
@@ -289,6 +289,7 @@ fn membership_status(error: MembershipError) -> CallError {
     let status = match &error {
         MembershipError::NotLeader(_) => StatusCode::MISDIRECTED_REQUEST,
         MembershipError::UnknownNode(_) => StatusCode::NOT_FOUND,
+        MembershipError::TooOld(_) => StatusCode::FORBIDDEN,
         MembershipError::Demoted(_) => StatusCode::CONFLICT,
         MembershipError::Unreachable { .. } | MembershipError::LastManager | MembershipError::LosesQuorum => StatusCode::BAD_REQUEST,
         MembershipError::CatchUpTimeout

@@ -133,6 +133,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Normal(proposal) => {
                     let batches = proposal.take().map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
                     let applied = self.state.apply(index, batches);
+                    if let Some(cluster) = self.state.cluster() {
+                        cluster.check_release().map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
+                    }
                     (applied.results, applied.events)
                 }
             };

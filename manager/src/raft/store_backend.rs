@@ -4,6 +4,7 @@ use super::{
     Member, QUORUM_TIMEOUT, Raft,
     election::leadership::leadership_of,
     replication::{
+        network::status_path,
         proposer::Proposer,
         single_flight::{ReadIndexQuery, SingleFlight},
     },
@@ -18,7 +19,7 @@ use openraft::{
     error::{CheckIsLeaderError, RaftError},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_protocol::{ReadIndexRequest, paths};
+use swarm_protocol::{MemberStatus, ReadIndexRequest, paths};
 use swarm_rpc::RpcError;
 use swarm_state::Batch;
 use swarm_types::Version;
@@ -26,6 +27,8 @@ use tokio::sync::{Notify, watch};
 
 /// The longest delay before a failed read-index request is retried.
 const READ_INDEX_RETRY: Duration = Duration::from_millis(100);
+/// Membership changes and the client wait for this query.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn create_store(
     leadership_rx: watch::Receiver<Leadership>,
@@ -116,6 +119,17 @@ impl Log for RaftBackedLog {
             },
         };
         membership.nodes().map(peer).collect()
+    }
+
+    fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>> {
+        Box::pin(async move {
+            if peer.raft_id == self.raft_id {
+                return Some(env!("CARGO_PKG_VERSION").to_owned());
+            }
+            let path = status_path(peer.raft_id);
+            let response = tokio::time::timeout(VERSION_TIMEOUT, self.peers.call::<_, MemberStatus>(&peer.addr, &path, &())).await.ok()?;
+            response.inspect_err(|error| tracing::debug!(%error, "the version query failed")).ok().map(|status| status.version)
+        })
     }
 }
 

@@ -14,8 +14,11 @@ use std::{collections::BTreeSet, io::ErrorKind, path::Path, sync::Arc, time::Dur
 use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
 use swarm_raftlog::{Keys, LogStatus, RaftLog};
 use swarm_rpc::RpcError;
-use swarm_state::{Batch, Change, Node, Object, State};
-use swarm_types::{Actor, Availability, Config, ConfigId, NodeId, PayloadSpec, Timestamp, Version, limits::ENTRY_BYTES_MAX};
+use swarm_state::{Batch, Change, Cluster, Node, Object, State};
+use swarm_types::{
+    Actor, Availability, ClusterId, Config, ConfigId, NodeId, PayloadSpec, Release, ServiceId, SpecId, Timestamp, Version,
+    limits::ENTRY_BYTES_MAX,
+};
 use tokio::sync::watch;
 
 /// Writes that are proposed at once.
@@ -62,7 +65,7 @@ fn at() -> Timestamp {
     Timestamp::from_nanos(1)
 }
 
-async fn leader() -> (tempfile::TempDir, RaftNode) {
+pub(super) async fn leader() -> (tempfile::TempDir, RaftNode) {
     let dir = tempfile::tempdir().expect("a directory");
     let (node, _) = leader_in(dir.path(), &Tuning::default()).await;
     (dir, node)
@@ -80,7 +83,7 @@ async fn leader_in(dir: &Path, tuning: &Tuning) -> (RaftNode, watch::Receiver<Lo
 }
 
 /// Creates a node with the manager role.
-async fn create_node(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
+pub(super) async fn create_node(node: &RaftNode, n: u8) -> Result<Version, ProposeError> {
     let new = Node { raft_id: None, manager_addr: None, ..ca::first_node(id(n), 0, "", Availability::Active, at()) };
     let changes = vec![Change::create(Object::Node(Arc::new(new)))];
     node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
@@ -192,4 +195,36 @@ async fn the_log_is_never_purged_beyond_the_snapshot_on_the_disk() {
         drop(node);
         status.wait_for(|s| matches!(s, LogStatus::Closed(_))).await.expect("the log closes");
     }
+}
+
+/// No build has this release, and the second manager reports no version.
+const FUTURE: Release = Release::new(99, 0);
+
+async fn create_cluster(node: &RaftNode, min_release: Release) -> Result<Version, ProposeError> {
+    let api = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), at());
+    let cluster = Cluster { min_release: Some(min_release), ..Cluster::new(api, String::new()) };
+    let changes = vec![Change::create(Object::Cluster(Arc::new(cluster)))];
+    node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
+}
+
+#[tokio::test]
+async fn the_version_gate_queries_the_leader_and_the_learners() {
+    let (_dir, node) = leader().await;
+    create_cluster(&node, Release::FIRST).await.expect("stored");
+    node.raft.add_learner(2, Member { node_id: id(2), addr: "two:2377".into() }, false).await.expect("added");
+    let mut service = swarm_fixtures::service(ServiceId::from_random([1; 16]), "web", SpecId::from_random([1; 16]), at());
+    Arc::make_mut(&mut service.current.spec).labels.insert("swarm.min-release".into(), FUTURE.to_string());
+    let changes = vec![Change::create(Object::Service(Arc::new(service)))];
+    let error = node.store().propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect_err("rejected").to_string();
+    assert!(error.contains(&format!("{} runs {}, and {} reports no valid version", id(1), Release::CURRENT, id(2))), "{error}");
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_member_stops_when_the_state_needs_a_newer_release() {
+    let (_dir, node) = leader().await;
+    assert!(create_cluster(&node, FUTURE).await.is_err());
+    let reason = tokio::time::timeout(Duration::from_secs(10), node.failed()).await.expect("in time");
+    assert!(reason.contains("a newer release wrote this state: install release 99.0 or later"), "{reason}");
+    assert!(node.store().state().cluster().is_none());
 }

@@ -58,4 +58,8 @@ impl Log for FaultyLog {
     fn peers(&self) -> Vec<Peer> {
         self.log.peers()
     }
+
+    fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>> {
+        self.log.member_version(peer)
+    }
 }

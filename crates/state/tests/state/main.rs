@@ -3,3 +3,4 @@
 mod apply;
 mod objects;
 mod random;
+mod releases;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
 use swarm_state::{Guard, Key, Network, Service, State, Table};
 use swarm_types::{
-    ENGINE_NETWORKS, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    ENGINE_NETWORKS, Extensions, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
     validate::{PortHolder, check_ports_free},
 };
 use tokio::sync::Mutex;
@@ -60,6 +60,7 @@ impl StatefulSteps for CreateService {
     }
 
     fn check(&self, _: &Context, state: &State, spec: &ServiceSpec) -> ApiResult<Vec<Guard>> {
+        check_labels(spec, None)?;
         check_dependencies(state, spec, None)
     }
 
@@ -135,6 +136,7 @@ impl StatefulSteps for UpdateService {
     }
 
     fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
+        check_labels(spec, Some(service))?;
         check_dependencies(state, spec, Some(service))
     }
 
@@ -177,6 +179,13 @@ fn resolve_networks(state: &State, mut spec: ServiceSpec) -> ApiResult<ServiceSp
         config.target = network.id.to_string();
     }
     Ok(spec)
+}
+
+/// Rejects a malformed label unless `existing` already has it, because clients send all labels back when they scale a service.
+fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+    let (_, malformed) = Extensions::parse(&spec.labels);
+    let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
+    new.map_or(Ok(()), |label| Err(label.into()))
 }
 
 /// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service that is being updated.

@@ -2,6 +2,7 @@
 
 mod batch;
 mod events;
+mod extensions;
 mod golden;
 mod hostile;
 mod invalid_services;

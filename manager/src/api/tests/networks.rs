@@ -200,6 +200,9 @@ impl Log for FillingLog {
     fn peers(&self) -> Vec<Peer> {
         self.0.peers()
     }
+    fn member_version<'a>(&'a self, peer: &'a Peer) -> LogFuture<'a, Option<String>> {
+        self.0.member_version(peer)
+    }
 }
 
 #[tokio::test]

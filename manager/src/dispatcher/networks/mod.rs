@@ -84,7 +84,7 @@ impl ChangedRows {
                     self.nodes.insert(*id);
                 }
             }
-            (Key::Cluster | Key::Spec(_) | Key::Secret(_) | Key::Config(_), ..) => {}
+            _ => {}
         }
     }
 

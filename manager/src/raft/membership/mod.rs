@@ -12,6 +12,7 @@ mod roles;
 
 use super::{Member, RaftNode, replication::network::status_path, tuning::CATCH_UP_LAG_MAX};
 use crate::store::{Committed, Leadership, Peer, ProposeError, Store};
+use crate::version_gate::{ManagerTooOld, check_joining_manager};
 use openraft::{
     ChangeMembers, ServerState,
     error::{ClientWriteError, RaftError},
@@ -26,7 +27,7 @@ use swarm_pki::ClockFault;
 use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_types::{Actor, NodeId, RemoteManager, Role, Timestamp, Version};
-use tokio::sync::{Mutex, broadcast};
+use tokio::sync::broadcast;
 
 /// A learner that needs longer stays a learner and repeats its request.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,6 +55,8 @@ pub enum MembershipError {
     /// The node's desired role is worker, but its manager is a voter and must run until it is removed.
     #[error("node {0} is being demoted and still votes")]
     DemotedVoter(NodeId),
+    #[error(transparent)]
+    TooOld(#[from] ManagerTooOld),
     #[error("attempting to demote the last manager of the swarm")]
     LastManager,
     #[error("can't remove member from the raft: this would result in a loss of quorum")]
@@ -75,14 +78,13 @@ pub enum MembershipError {
 pub struct Membership {
     node: RaftNode,
     store: Store,
-    change_lock: Arc<Mutex<()>>,
 }
 
 impl Membership {
     #[must_use]
     pub fn new(node: RaftNode) -> Self {
         let store = node.store();
-        Self { node, store, change_lock: Arc::default() }
+        Self { node, store }
     }
 
     /// Returns an error if the other managers contradict this manager's clock.
@@ -95,10 +97,12 @@ impl Membership {
     /// from the last completed step.
     pub async fn join(&self, request: &RaftJoinRequest, now: Timestamp) -> Result<(), MembershipError> {
         let member = Member { node_id: request.node_id, addr: request.addr.clone() };
+        let version;
         let known = {
-            let _guard = self.change_lock.lock().await;
+            let _guard = self.store.lock_membership().await;
             self.check_desired_role(request)?;
-            self.check_reachable(request).await?;
+            version = self.check_reachable(request).await?.version;
+            check_joining_manager(self.store.state().min_release(), &version)?;
             self.remove_previous_ids(request).await?;
             let known = self.store.peers().into_iter().find(|p| p.raft_id == request.raft_id);
             match &known {
@@ -120,8 +124,10 @@ impl Membership {
         if !known.is_some_and(|p| p.voter) {
             self.until_caught_up(request.raft_id).await?;
         }
-        let _guard = self.change_lock.lock().await;
+        let _guard = self.store.lock_membership().await;
         self.check_desired_role(request)?;
+        // An unconfirmed proposal may have raised the minimum since the first check.
+        check_joining_manager(self.store.state().min_release(), &version)?;
         if !self.store.peers().iter().any(|p| p.raft_id == request.raft_id && p.voter) {
             // An unfinished change must complete first. Otherwise its outgoing voter would become a learner, and stay one if its demotion
             // was cancelled.
@@ -151,7 +157,7 @@ impl Membership {
 
     /// Records a member's address in the membership and in its node. Does nothing on a follower.
     pub(super) async fn commit_address(&self, request: &RaftJoinRequest) -> Result<(), MembershipError> {
-        let _guard = self.change_lock.lock().await;
+        let _guard = self.store.lock_membership().await;
         let (Ok(()), Some(peer)) = (self.require_leadership(), self.find_member(request)) else { return Ok(()) };
         if peer.addr != request.addr {
             tracing::info!(node = %request.node_id, from = peer.addr, to = request.addr, "recording the new address of a manager");
@@ -197,7 +203,7 @@ impl Membership {
 
     /// Removes a manager from Raft and makes its node a worker. The last manager cannot leave.
     pub async fn leave(&self, node_id: NodeId, now: Timestamp) -> Result<(), MembershipError> {
-        let _guard = self.change_lock.lock().await;
+        let _guard = self.store.lock_membership().await;
         self.require_leadership()?;
         let peers = self.store.peers();
         let ids: BTreeSet<u64> = peers.iter().filter(|p| p.node_id == node_id).map(|p| p.raft_id).collect();
@@ -237,7 +243,7 @@ impl Membership {
     async fn reconcile(&self) -> bool {
         let mut all_done = true;
         for step in roles::plan(&self.store.state(), &self.store.peers()) {
-            let _guard = self.change_lock.lock().await;
+            let _guard = self.store.lock_membership().await;
             if self.require_leadership().is_err() {
                 return false;
             }
@@ -256,7 +262,7 @@ impl Membership {
 
     /// Returns whether the membership has left joint consensus.
     async fn try_leave_joint_consensus(&self) -> bool {
-        let _guard = self.change_lock.lock().await;
+        let _guard = self.store.lock_membership().await;
         let finished = self.leave_joint_consensus().await;
         if let Err(error) = &finished {
             tracing::warn!(error = crate::chain(error), "could not leave joint consensus; retrying");
@@ -265,7 +271,7 @@ impl Membership {
     }
 
     /// Leaves a joint consensus that remained after a leader change or a lost quorum. Keeps all old and new voters, because removals are
-    /// separate steps. The caller holds `change_lock`.
+    /// separate steps. The caller holds the membership lock.
     async fn leave_joint_consensus(&self) -> Result<(), MembershipError> {
         let Some(voters) = self.node.joint_voters() else { return Ok(()) };
         tracing::info!(?voters, "finishing an interrupted membership change");
@@ -317,12 +323,12 @@ impl Membership {
     }
 
     /// A manager that the leader cannot reach must not become a voter.
-    async fn check_reachable(&self, request: &RaftJoinRequest) -> Result<(), MembershipError> {
+    async fn check_reachable(&self, request: &RaftJoinRequest) -> Result<MemberStatus, MembershipError> {
         let unreachable = |reason: String| MembershipError::Unreachable { addr: request.addr.clone(), reason };
         let response = self.node.peers.call::<_, MemberStatus>(&request.addr, &status_path(request.raft_id), &()).await;
         let status = response.map_err(|e| unreachable(crate::chain(&e)))?;
         if status.node_id == request.node_id && status.raft_id == request.raft_id {
-            Ok(())
+            Ok(status)
         } else {
             Err(unreachable(format!("node {} responds at that address", status.node_id)))
         }
@@ -416,5 +422,32 @@ fn raft_error(error: RaftError<u64, ClientWriteError<u64, Member>>) -> Membershi
             MembershipError::NotLeader(to.leader_node.map(|m| RemoteManager { node_id: m.node_id, addr: m.addr }))
         }
         other => MembershipError::Raft(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        raft::tests::{create_node, leader, member_status},
+        store::testing::LocalLog,
+    };
+    use swarm_state::Cluster;
+    use swarm_types::{ClusterId, Release};
+
+    #[tokio::test]
+    async fn a_manager_below_the_minimum_release_does_not_become_a_learner() {
+        let (_dir, node) = leader().await;
+        create_node(&node, 2).await.expect("recorded");
+        // A real member would stop at this minimum.
+        let (store, _log, _leadership) = LocalLog::store(node.store().state());
+        let api = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::default());
+        let cluster = Cluster { min_release: Some(Release::new(99, 0)), ..Cluster::new(api, String::new()) };
+        store.propose_in_parts(Actor::Operator, vec![Change::create(Object::Cluster(Arc::new(cluster)))]).await.expect("stored");
+        let request = RaftJoinRequest { node_id: member_status().node_id, raft_id: 2, addr: "two:2377".into() };
+        let joined = Membership { node: node.clone(), store }.join(&request, Timestamp::default()).await;
+        assert!(matches!(joined, Err(MembershipError::TooOld(_))), "{joined:?}");
+        assert_eq!(node.store().peers().len(), 1);
+        node.shutdown().await;
     }
 }

@@ -1,0 +1,72 @@
+//! Finds the release that a batch or a state needs. The manager's version gate compares it with the releases of the managers.
+
+use crate::{Batch, Change, Cluster, Guard, Object, State, Table};
+use std::fmt;
+use swarm_types::{Extensions, Release};
+
+/// A feature that only managers from `release` on know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Requirement {
+    pub release: Release,
+    pub feature: Feature,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Feature {
+    Table(Table),
+    /// The name of a label of a service.
+    Label(String),
+}
+
+/// This build must not use the state, because it would ignore or drop a part of it.
+#[derive(Debug, thiserror::Error)]
+#[error("a newer release wrote this state: install release {0} or later; this is release {current}", current = Release::CURRENT)]
+pub struct NewerState(Release);
+
+impl Requirement {
+    /// Returns the newest feature of a batch that needs more than [`State::min_release`].
+    ///
+    /// A label that its service already has needs nothing, so that the service can always be scaled, rolled back and planned.
+    #[must_use]
+    pub fn unmet(state: &State, batch: &Batch) -> Option<Self> {
+        // An older manager cannot decode a guard on a new table either.
+        let guarded = batch.guards.iter().map(|guard| match guard {
+            Guard::At(key, _) => key.table(),
+            Guard::Unchanged(table, _) => *table,
+        });
+        let changed = batch.changes.iter().map(|change| match change {
+            Change::Put { object, .. } => object.key().table(),
+            Change::Delete { key, .. } => key.table(),
+        });
+        let tables = guarded.chain(changed).map(|table| Self { release: table.since(), feature: Feature::Table(table) });
+        let services = batch.changes.iter().filter_map(|change| match change {
+            Change::Put { object: Object::Service(service), .. } => Some(service),
+            _ => None,
+        });
+        let labels = services.flat_map(|service| {
+            service.current.spec.labels.iter().filter_map(move |(name, value)| {
+                let release = Extensions::required_release(name, value)?;
+                let is_stored = state.service(service.id).is_some_and(|stored| stored.has_stored_label(name, value));
+                (!is_stored).then(|| Self { release, feature: Feature::Label(name.clone()) })
+            })
+        });
+        let min_release = state.min_release();
+        tables.chain(labels).filter(|requirement| requirement.release > min_release).max_by_key(|requirement| requirement.release)
+    }
+}
+
+impl Cluster {
+    /// Checks that this build knows all features that the cluster uses.
+    pub fn check_release(&self) -> Result<(), NewerState> {
+        self.min_release.filter(|release| *release > Release::CURRENT).map_or(Ok(()), |release| Err(NewerState(release)))
+    }
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Table(table) => write!(f, "the use of {}", format!("{table:?}").to_lowercase()),
+            Self::Label(name) => write!(f, "the label {name}"),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Tests which batches and snapshots need a newer release.
+
+use crate::objects::{Fixture, batch, cluster};
+use std::sync::Arc;
+use swarm_state::{Batch, Change, Cluster, Feature, Object, Requirement, State, snapshot::SnapshotError};
+use swarm_types::{Actor, Release};
+
+const LABEL: &str = "swarm.min-release";
+const FUTURE: Release = Release::new(99, 0);
+
+/// Updates the service with a spec that has one label.
+fn label(fixture: &Fixture, name: &str, value: &str) -> Batch {
+    let mut service = (**fixture.state.service(fixture.service).expect("stored")).clone();
+    service.previous = Some(service.current.clone());
+    Arc::make_mut(&mut service.current.spec).labels = [(name.into(), value.into())].into();
+    batch(Actor::Operator, vec![Change::update(Object::Service(Arc::new(service)))])
+}
+
+fn apply(state: &mut State, batch: Batch) {
+    assert!(state.apply(state.applied() + 1, vec![batch]).results[0].is_ok());
+}
+
+fn require(state: &mut State, release: Release) {
+    let cluster = Cluster { min_release: Some(release), ..cluster() };
+    apply(state, batch(Actor::Operator, vec![Change::create(Object::Cluster(Arc::new(cluster)))]));
+}
+
+#[test]
+fn only_a_label_beyond_the_minimum_release_is_a_requirement() {
+    let mut fixture = Fixture::new();
+    let unmet = |fixture: &Fixture, name, value| Requirement::unmet(&fixture.state, &label(fixture, name, value));
+    assert_eq!(unmet(&fixture, LABEL, "99.0"), Some(Requirement { release: FUTURE, feature: Feature::Label(LABEL.into()) }));
+    for (name, value) in [(LABEL, "0.1"), (LABEL, "soon"), ("swarm.cronjob.enable", "99.0")] {
+        assert_eq!(unmet(&fixture, name, value), None, "{name}={value}");
+    }
+    require(&mut fixture.state, FUTURE);
+    assert_eq!(unmet(&fixture, LABEL, "99.0"), None);
+    assert!(unmet(&fixture, LABEL, "99.1").is_some());
+}
+
+#[test]
+fn a_label_of_the_current_or_the_previous_spec_is_no_requirement() {
+    let mut fixture = Fixture::new();
+    for (name, is_required) in [(LABEL, false), ("other", false), ("third", true)] {
+        let update = label(&fixture, name, "99.0");
+        apply(&mut fixture.state, update);
+        assert_eq!(Requirement::unmet(&fixture.state, &label(&fixture, LABEL, "99.0")).is_some(), is_required, "after {name}");
+    }
+}
+
+#[test]
+fn a_snapshot_keeps_the_minimum_release_and_an_older_build_rejects_it() {
+    let reload = |release| {
+        let mut state = Fixture::new().state;
+        require(&mut state, release);
+        let mut bytes = Vec::new();
+        state.write_to(&mut bytes).expect("written");
+        State::read_from(&mut bytes.as_slice())
+    };
+    assert!(reload(Release::CURRENT).is_ok_and(|state| state.cluster().is_some_and(|c| c.min_release == Some(Release::CURRENT))));
+    assert!(matches!(reload(FUTURE), Err(SnapshotError::Newer(_))));
+}

@@ -1,0 +1,88 @@
+//! Parses the `swarm.*` labels of a service. They hold the settings that go beyond Docker's spec, because every client keeps labels.
+//!
+//! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
+
+use crate::{Labels, Release};
+
+/// The settings in the labels of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Extensions {
+    /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
+    pub min_release: Option<Release>,
+}
+
+struct Label {
+    name: &'static str,
+    /// The first release that knows the label.
+    since: Release,
+    /// Describes the valid values in an error.
+    expected: &'static str,
+    /// Stores the parsed value. Returns `None` and stores nothing if the value is malformed.
+    parse: fn(&mut Extensions, &str) -> Option<()>,
+}
+
+const LABELS: &[Label] = &[Label {
+    name: "swarm.min-release",
+    since: Release::FIRST,
+    expected: "a release such as 0.1",
+    parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),
+}];
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value {value:?} of the label {name}: expected {expected}")]
+pub struct MalformedLabel {
+    pub name: &'static str,
+    pub value: String,
+    expected: &'static str,
+}
+
+impl Extensions {
+    /// Returns the settings, and the malformed labels, which have no effect on them.
+    ///
+    /// Only admission may fail on a malformed label. A stored service can have one from a release that did not know its name.
+    #[must_use]
+    pub fn parse(labels: &Labels) -> (Self, Vec<MalformedLabel>) {
+        let mut extensions = Self::default();
+        let mut malformed = Vec::new();
+        for &Label { name, expected, parse, .. } in LABELS {
+            if let Some(value) = labels.get(name)
+                && parse(&mut extensions, value).is_none()
+            {
+                malformed.push(MalformedLabel { name, value: value.clone(), expected });
+            }
+        }
+        (extensions, malformed)
+    }
+
+    /// Returns the names of all labels that this release parses.
+    pub fn label_names() -> impl Iterator<Item = &'static str> {
+        LABELS.iter().map(|label| label.name)
+    }
+
+    /// Returns the release that all managers need before a label is stored, or `None` if the name is not ours.
+    #[must_use]
+    pub fn required_release(name: &str, value: &str) -> Option<Release> {
+        let label = LABELS.iter().find(|label| label.name == name)?;
+        let mut extensions = Self::default();
+        (label.parse)(&mut extensions, value).and(extensions.min_release).max(Some(label.since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_label_is_in_the_namespace_and_usable_in_this_release() {
+        assert!(LABELS.iter().all(|label| label.name.starts_with("swarm.") && label.since <= Release::CURRENT));
+    }
+
+    #[test]
+    fn a_malformed_label_is_reported_and_sets_nothing() {
+        for (value, expected) in [("0.10", Some(Release::new(0, 10))), ("", None), ("1", None), ("0.2.1", None), ("v0.2", None)] {
+            let labels = [("swarm.min-release", value), ("swarm.cronjob.enable", "?")].map(|(name, value)| (name.into(), value.into()));
+            let (extensions, malformed) = Extensions::parse(&labels.into());
+            assert_eq!((extensions.min_release, malformed.len()), (expected, usize::from(expected.is_none())), "{value}");
+        }
+    }
+}
