@@ -9,14 +9,9 @@ use crate::{
     raft::{RaftNode, membership::MembershipError},
     store::{Leadership, Store},
 };
-use axum::{Json, Router, body::Body, extract::State, routing::get, routing::post};
-use futures_util::FutureExt as _;
-use http::{Request, StatusCode};
-use hyper::{
-    body::Incoming,
-    server::conn::http1,
-    service::{Service as _, service_fn},
-};
+use axum::{Json, Router, extract::State, routing::get, routing::post};
+use http::StatusCode;
+use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use swarm_pki::{CertStore, LiveIdentity};
@@ -168,19 +163,11 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves the `internal` routes and the Engine API until the future is dropped. `axum::serve` has a lower limit for request heads than the
-/// agent's socket. The API has no router in front of it, because that adds 5 % to the CPU time of a write.
-pub async fn serve(mut listener: UnixListener, internal: Router, context: api::Context) {
+/// Serves `router` until the future is dropped. `axum::serve` has a lower limit for request heads than the agent's socket.
+pub async fn serve(mut listener: UnixListener, router: Router) {
     let mut server = http1::Builder::new();
     server.max_buf_size(limits::REQUEST_HEAD_BYTES_MAX);
-    let (internal, context) = (TowerToHyperService::new(internal), Arc::new(context));
-    let service = service_fn(move |request: Request<Incoming>| {
-        if request.uri().path().starts_with(paths::INTERNAL_PREFIX) {
-            return internal.call(request).left_future();
-        }
-        let context = Arc::clone(&context);
-        async move { Ok(api::respond(&context, request.map(Body::new)).await) }.right_future()
-    });
+    let service = TowerToHyperService::new(router);
     loop {
         let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
         let connection = server.serve_connection(TokioIo::new(stream), service.clone());

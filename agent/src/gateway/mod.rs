@@ -4,7 +4,7 @@
 //! `/info` the gateway merges the responses of both backends. On a manager, `remote` passes requests for the containers of other nodes on.
 //!
 //! Invariants:
-//! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes or batches, up to a limit.
+//! - Forwarded bodies and upgraded connections are streamed. The gateway buffers only the bodies that it decodes, up to a limit.
 //! - Each request to dockerd uses a new connection. A connection to the manager is reused only after a complete response.
 //! - Every response has the headers that Docker clients evaluate.
 
@@ -53,7 +53,6 @@ mod tls;
 pub mod version;
 mod volume_placeholder;
 mod volumes_from;
-mod write_batcher;
 
 pub use engine::{Engine, EngineInfo};
 pub use listen::{BindError, Listener};
@@ -84,14 +83,12 @@ use swarm_protocol::{ManagerPhase, headers};
 use target::{BackendUri, Target};
 use tokio_util::task::TaskTracker;
 use version::NEWEST;
-use write_batcher::WriteBatcher;
 
 #[derive(Clone)]
 pub struct Gateway {
     engine: Arc<Engine>,
     membership: Arc<dyn Membership>,
     manager: ManagerClient,
-    write_batcher: WriteBatcher,
     nodes: NodeClient,
     scope: Scope,
     /// Names the client of the connection in events.
@@ -132,7 +129,6 @@ impl Gateway {
         Self {
             engine,
             membership,
-            write_batcher: WriteBatcher::start(manager.clone()),
             manager,
             nodes,
             scope: Scope::Host,
@@ -260,7 +256,7 @@ impl Gateway {
         manager_client::retain_manager_headers(request.headers_mut());
         request.headers_mut().insert(headers::API_VERSION, version);
         let uri = target.manager_uri()?;
-        let forwarded = proxy::forward_pooled((self.manager.endpoint(), &self.write_batcher), request, uri, &self.upgrades).await;
+        let forwarded = proxy::forward_pooled(&self.manager, request, uri, &self.upgrades).await;
         let mut response = forwarded.map_err(|error| self.manager_failure(&error))?;
         engine::remove_server_headers(response.headers_mut());
         Ok(response)

@@ -1,10 +1,10 @@
 //! Forwards a request to a backend, including protocol upgrades.
 
 use super::{
+    manager_client::ManagerClient,
     reply::{self, Body},
     route::is_raw_stream,
     target::BackendUri,
-    write_batcher::WriteBatcher,
 };
 use crate::backend::{self, BackendError, ByteStream, Endpoint};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
@@ -82,16 +82,16 @@ pub(super) async fn forward_on(
 
 /// Like [`forward`], but for the manager, which upgrades no connection. Uses a pooled connection except for `CONNECT`.
 pub(super) async fn forward_pooled(
-    (endpoint, batcher): (&Endpoint, &WriteBatcher),
+    manager: &ManagerClient,
     mut request: Request<Incoming>,
     uri: BackendUri,
     upgrades: &TaskTracker,
 ) -> Result<Response<Body>, BackendError> {
     if request.method() == Method::CONNECT {
-        return Box::pin(forward(endpoint, request, uri, upgrades)).await;
+        return Box::pin(forward(manager.endpoint(), request, uri, upgrades)).await;
     }
     prepare_request(&mut request, uri, false);
-    let mut response = batcher.send(request).await?;
+    let mut response = manager.send(request.map(|body| body.boxed_unsync())).await?;
     strip_hop_by_hop(response.headers_mut(), false);
     Ok(response)
 }

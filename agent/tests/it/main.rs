@@ -8,4 +8,3 @@ mod renewal;
 mod session;
 mod support;
 mod worker_on_docker;
-mod write_batches;

@@ -7,7 +7,6 @@
 //!
 //! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs` is the server.
 
-pub mod api_batch;
 pub mod assignment;
 pub mod attach;
 pub mod ca;

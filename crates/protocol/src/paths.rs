@@ -87,8 +87,6 @@ pub const FORWARD_PREFIX: &str = "/forward";
 
 // The manager's private socket, which also serves the cluster endpoints of the Engine API. Bodies are JSON.
 
-/// The prefix of every path of this socket that is not part of the Engine API.
-pub const INTERNAL_PREFIX: &str = "/internal/";
 /// `GET`: returns `ManagerStatus`.
 pub const INTERNAL_STATUS: &str = "/internal/status";
 /// `GET`: returns the metrics as OpenMetrics text.
@@ -121,5 +119,3 @@ pub const INTERNAL_PLACE_CONTAINER: &str = "/internal/place-container";
 pub const INTERNAL_IMAGE_GRANT: &str = "/internal/image-grant";
 /// `AccessRecord` → `()`.
 pub const INTERNAL_ACCESS_RECORD: &str = "/internal/access-record";
-/// `Vec<BatchedRequest>` → `Vec<BatchedResponse>`, in MessagePack. The requests run concurrently, and each succeeds or fails alone.
-pub const INTERNAL_API_BATCH: &str = "/internal/api-batch";

@@ -11,7 +11,6 @@
 //!
 //! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
 
-mod batch;
 mod context;
 mod endpoints;
 mod request;
@@ -31,11 +30,9 @@ mod unsupported;
 #[cfg(test)]
 mod tests;
 
-pub use batch::batch_router;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
-pub(crate) use serve::respond;
 pub use serve::router;
 pub use status::ApiError;
 pub use swarm_types::validate::complete_swarm as with_cluster_defaults;

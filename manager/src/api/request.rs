@@ -19,7 +19,7 @@ pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A header that this type reads also needs a field in `BatchedRequest`, and a place in the agent's `retain_manager_headers`.
+/// A header that this type reads also needs a place in the agent's `retain_manager_headers`.
 pub(super) struct ApiRequest {
     /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.
     pub(super) target: String,

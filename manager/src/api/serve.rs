@@ -28,11 +28,7 @@ pub fn router(context: Context) -> Router {
 }
 
 async fn serve(State(context): State<Arc<Context>>, request: Request<Body>) -> Response<Body> {
-    respond(&context, request).await
-}
-
-pub(crate) async fn respond(context: &Context, request: Request<Body>) -> Response<Body> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(context, request)).await.unwrap_or(Err(ApiError::Deadline));
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, dispatch(&context, request)).await.unwrap_or(Err(ApiError::Deadline));
     result.unwrap_or_else(|error| match (error, (context.clock_fault)()) {
         (ApiError::NoLeader, Some(fault)) => ApiError::Clock(fault).into_response(),
         (error, _) => error.into_response(),

@@ -127,7 +127,7 @@ async fn start(
     if member.finished && !member.forcing {
         raft.suspend();
     }
-    let Modules { handlers, context, leader_client, events } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
+    let Modules { handlers, leader_client, events } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
     let Handlers { store, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
@@ -160,8 +160,8 @@ async fn start(
     let planner_metrics = PlannerMetrics::default();
     let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id));
-    let local = local.merge(api::batch_router(context.clone())).merge(handlers.api.clone());
-    let local = loops.spawn("private socket", control::serve(socket, local, context));
+    let local = local.merge(handlers.api.clone());
+    let local = loops.spawn("private socket", control::serve(socket, local));
     let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {

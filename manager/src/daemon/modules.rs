@@ -16,7 +16,6 @@ use swarm_types::{ClusterId, NodeId};
 
 pub(super) struct Modules {
     pub(super) handlers: Handlers,
-    pub(super) context: api::Context,
     pub(super) leader_client: Arc<LeaderClient>,
     pub(super) events: EventLog,
 }
@@ -42,11 +41,11 @@ impl Modules {
             dispatcher,
             logs,
             streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
-            api: api::router(context.clone()),
+            api: api::router(context),
             store,
             cluster_id: cluster_id.to_string(),
             node_id,
         };
-        Self { handlers, context, leader_client, events }
+        Self { handlers, leader_client, events }
     }
 }

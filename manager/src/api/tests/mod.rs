@@ -1,6 +1,5 @@
 //! Tests the API's status codes and bodies against a single-manager log.
 
-mod batch;
 mod events;
 mod extensions;
 mod golden;
@@ -15,7 +14,7 @@ mod services;
 mod swarm;
 mod tasks;
 
-use super::{Context, ForwardError, ForwardFuture, Forwarder, batch_router, router};
+use super::{Context, ForwardError, ForwardFuture, Forwarder, router};
 use crate::{
     events::EventLog,
     logs::{Logs, NodeNotifier},
@@ -108,7 +107,7 @@ impl World {
         tokio::spawn(events.clone().record(&store, || true));
         let logs = Logs::new(store.clone(), Arc::new(NoNodes));
         let context = Context::new(store.clone(), forward, node_id(1), events, logs);
-        let router = batch_router(context.clone()).merge(router(context));
+        let router = router(context);
         Self { store, log, leadership, router }
     }
 
