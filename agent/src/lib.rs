@@ -26,6 +26,7 @@ pub mod executor;
 pub mod gateway;
 pub mod identity;
 mod images;
+pub mod listener;
 mod logs;
 mod metrics;
 pub mod network;

@@ -15,9 +15,10 @@ use crate::{
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
     executor::DockerExecutor,
-    gateway::{BindError, Engine, Gateway, Listener, ServerTlsError, listen::serve_node_streams, server_tls},
+    gateway::{Engine, Gateway, NodeServices, Socket},
     host_context::HostContext,
     images::Images,
+    listener::{BindError, Listener, ServerTlsError, server_tls},
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
     node::Node,
@@ -159,15 +160,12 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
-    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone())
-        .with_networks(networks)
-        .with_doctor(doctor)
-        .with_task_files(task_files)
-        .with_images(images);
-    critical_loops.push(loops.spawn(serve_node_streams(streams_rx, gateway.clone(), stop.clone())));
+    let services = NodeServices { networks: Some(networks), doctor: Some(doctor), images: Some(images), task_files };
+    let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
+    critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {
-        let gateway = if index < config.hosts.len() { gateway.clone() } else { gateway.for_cluster() };
-        critical_loops.push(loops.spawn(listener.serve(gateway, stop.clone())));
+        let socket = if index < config.hosts.len() { Socket::Host } else { Socket::Cluster };
+        critical_loops.push(loops.spawn(gateway.clone().serve(listener, socket, stop.clone())));
     }
     loops.spawn(stop.clone().run_until_cancelled_owned(systemd::feed_watchdog()));
     systemd::ready();

@@ -4,7 +4,7 @@ use super::Metrics;
 use crate::{
     backend::{self, ByteStream, Endpoint},
     chain,
-    gateway::Listener,
+    listener::Listener,
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};

@@ -11,7 +11,8 @@ use hyper_util::rt::TokioIo;
 use std::sync::Arc;
 use swarm_agent::{
     Endpoint,
-    gateway::Listener,
+    gateway::Socket,
+    listener::Listener,
     membership::{ManagerView, NodeView},
 };
 use swarm_types::{LocalNodeState, NodeId};
@@ -318,6 +319,16 @@ async fn errors_without_a_manager_match_docker() {
 }
 
 #[tokio::test]
+async fn the_manager_learns_the_caller_from_the_listener() {
+    let fixture = Fixture::new().await;
+    let _requests = fake_manager(&fixture);
+    fixture.node.set(NodeView { state: LocalNodeState::Active, manager: ManagerView::Ready, ..NodeView::default() });
+    let mut raw = RawConnection::connect(&fixture.socket).await;
+    raw.send("GET /services HTTP/1.1\r\nHost: d\r\nX-Swarm-Caller: another user\r\n\r\n").await;
+    assert_eq!(raw.head().await.header("seen-caller"), Some(format!("uid {}", nix::unistd::Uid::effective()).as_str()));
+}
+
+#[tokio::test]
 async fn membership_requests_go_to_the_node() {
     let fixture = Fixture::new().await;
     let (status, body) = fixture.post("/v1.41/swarm/init", r#"{"ListenAddr":"a","Spec":{"Labels":null}}"#).await;
@@ -374,10 +385,10 @@ async fn mutual_tls_rejects_clients_without_a_certificate() {
         key: file("key.pem", key.pem()),
         client_ca: Some(file("ca.pem", ca.cert_pem())),
     };
-    let tls = swarm_agent::gateway::server_tls(&files).expect("a configuration");
+    let tls = swarm_agent::listener::server_tls(&files).expect("a configuration");
     let listener = Listener::bind(&Endpoint::Tcp("127.0.0.1:0".into()), Some(Arc::new(tls))).await.expect("binds");
     let port = listener.tcp_port().expect("a port");
-    tokio::spawn(listener.serve(fixture.gateway.clone(), fixture.stop.clone()));
+    tokio::spawn(fixture.gateway.clone().serve(listener, Socket::Host, fixture.stop.clone()));
 
     let ping = async |mut config: rustls::ClientConfig| {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];

@@ -2,6 +2,8 @@
 
 /// Request: the Engine API version of the client. The agent strips the version from the path.
 pub const API_VERSION: &str = "x-swarm-api-version";
+/// Request: the [`Caller`](crate::Caller). The agent sets it, and drops the header of a client.
+pub const CALLER: &str = "x-swarm-caller";
 /// Request: the encoded credentials for a registry, as Docker clients send them.
 pub const REGISTRY_AUTH: &str = "x-registry-auth";
 /// Request: an encoded query that is too long for a URI in hyper.

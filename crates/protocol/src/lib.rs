@@ -10,6 +10,7 @@
 pub mod assignment;
 pub mod attach;
 pub mod ca;
+mod caller;
 pub mod control;
 pub mod dispatch;
 pub mod error;
@@ -28,6 +29,7 @@ mod shared_delta;
 pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
 pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
 pub use ca::*;
+pub use caller::Caller;
 pub use control::*;
 pub use dispatch::*;
 pub use error::*;

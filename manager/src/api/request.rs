@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use swarm_engine_api::Query;
-use swarm_protocol::headers;
+use swarm_protocol::{Caller, headers};
 use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
 
 /// The version of a request that names none: newer than any real one.
@@ -19,12 +19,13 @@ pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A header that this type reads also needs a place in the agent's `retain_manager_headers`.
+/// A header that this type reads also needs a place in `agent/src/gateway/backends/manager.rs`.
 pub(super) struct ApiRequest {
     /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.
     pub(super) target: String,
     pub(super) query: Query,
     pub(super) version: ApiVersion,
+    pub(super) caller: Caller,
     parts: Parts,
     body: Bytes,
 }
@@ -35,8 +36,9 @@ impl ApiRequest {
         let query = Query::parse(parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)));
         let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
+        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER));
         let body = read_bounded(body).await?;
-        Ok(Self { target, query, version, parts, body })
+        Ok(Self { target, query, version, caller, parts, body })
     }
 
     /// Decodes the body. Absent fields get zero values.

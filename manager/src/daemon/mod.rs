@@ -9,7 +9,7 @@ mod open;
 mod process_lock;
 
 use crate::{
-    api, ca,
+    ca,
     config::Config,
     control::{self, Control, Phase},
     disk_space::DiskSpace,

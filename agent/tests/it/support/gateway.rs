@@ -12,7 +12,8 @@ use std::{
 };
 use swarm_agent::{
     Endpoint,
-    gateway::{Engine, Gateway, Listener},
+    gateway::{Engine, Gateway, NodeServices, Socket},
+    listener::Listener,
     membership::{InitError, JoinError, LeaveError, Membership, MembershipFuture, NodeView, UnlockError},
 };
 use swarm_protocol::{ManagerStatus, headers};
@@ -71,7 +72,7 @@ pub(crate) struct Fixture {
     pub(crate) socket: PathBuf,
     pub(crate) node: Arc<FakeNode>,
     pub(crate) engine: Arc<Engine>,
-    pub(crate) gateway: Gateway,
+    pub(crate) gateway: Arc<Gateway>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -81,10 +82,15 @@ impl Fixture {
         let socket = dir.path().join("swarm.sock");
         let node = Arc::new(FakeNode::default());
         let engine = Engine::new(Endpoint::Unix(dir.path().join("docker.sock")));
-        let gateway = Gateway::new(Arc::clone(&engine), Arc::clone(&node) as Arc<dyn Membership>, dir.path().join("manager.sock"));
+        let gateway = Gateway::new(
+            Arc::clone(&engine),
+            Arc::clone(&node) as Arc<dyn Membership>,
+            dir.path().join("manager.sock"),
+            NodeServices::default(),
+        );
         let listener = Listener::bind(&Endpoint::Unix(socket.clone()), None).await.expect("binds");
         let stop = CancellationToken::new();
-        tokio::spawn(listener.serve(gateway.clone(), stop.clone()));
+        tokio::spawn(gateway.clone().serve(listener, Socket::Host, stop.clone()));
         Self { dir, socket, node, engine, gateway, stop }
     }
 
@@ -187,13 +193,15 @@ impl CountingManager {
     }
 }
 
-pub(crate) async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
+async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned();
     let (version, auth) = (header(headers::API_VERSION), header("x-registry-auth"));
+    let caller = header(headers::CALLER);
     let line = format!("{} {} {version} {auth}", request.method(), request.uri());
     let length = request.into_body().collect().await.map_or(0, |body| body.to_bytes().len());
     log.lock().expect("not poisoned").push(format!("{line} {length}"));
     let mut response = Response::new(Full::from("[]"));
+    response.headers_mut().insert("seen-caller", caller.parse().expect("it was a header"));
     *response.status_mut() = StatusCode::CREATED;
     response
 }

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 /// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
 const BUSY_BYTES_PER_SECOND: f64 = 16e6;
 
-pub(crate) fn stream(context: &Context, _: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn stream(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
@@ -39,7 +39,7 @@ pub(crate) fn stream(context: &Context, _: &ApiRequest, state: &State) -> ApiRes
         secrets: state.secrets().count(),
         configs: state.configs().count(),
     };
-    tracing::info!(index = header.index, "a client reads a backup");
+    tracing::info!(index = header.index, caller = request.caller.name(), "a client reads a backup");
     let state = state.clone();
     let body = write_body(move |out| {
         writeln!(out, "{}", serde_json::to_string(&header)?)?;

@@ -1,0 +1,244 @@
+//! Caches the engine's API version range and response headers.
+
+use crate::gateway::http::version::{NEWEST, OLDEST};
+use crate::{
+    backend::{self, BackendError, BufferedResponse, Endpoint},
+    chain,
+};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
+use http_body_util::Full;
+use hyper::client::conn::http1;
+use std::{
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    time::Duration,
+};
+use swarm_types::ApiVersion;
+use tokio::{
+    sync::{Mutex, watch},
+    time::{sleep, timeout},
+};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const VERSION_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) const API_VERSION: HeaderName = HeaderName::from_static("api-version");
+const BUILDER_VERSION: HeaderName = HeaderName::from_static("builder-version");
+const EXPERIMENTAL: HeaderName = HeaderName::from_static("docker-experimental");
+const OS_TYPE: HeaderName = HeaderName::from_static("ostype");
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EngineInfo {
+    /// The newest API version that both the engine and the gateway support.
+    pub newest: ApiVersion,
+    pub oldest: ApiVersion,
+    /// The `Server` header.
+    server: HeaderValue,
+    /// The `/_ping` headers that clients evaluate.
+    ping: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl Default for EngineInfo {
+    /// Applies until an engine has responded.
+    fn default() -> Self {
+        Self {
+            newest: NEWEST,
+            oldest: OLDEST,
+            server: HeaderValue::from_static(concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)")),
+            ping: vec![(EXPERIMENTAL, HeaderValue::from_static("false")), (OS_TYPE, HeaderValue::from_static("linux"))],
+        }
+    }
+}
+
+impl EngineInfo {
+    fn from_responses(ping: &HeaderMap, version: &Bytes) -> Self {
+        let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
+        let field = |name: &str| version.get(name).and_then(serde_json::Value::as_str).and_then(ApiVersion::parse_lenient);
+        let from_ping = || ping.get(API_VERSION).and_then(|value| value.to_str().ok()).and_then(ApiVersion::parse_lenient);
+        let newest = field("ApiVersion").or_else(from_ping).unwrap_or(OLDEST).min(NEWEST);
+        let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
+        Self {
+            newest,
+            oldest: field("MinAPIVersion").unwrap_or(OLDEST).min(newest),
+            server: ping.get(header::SERVER).cloned().unwrap_or_else(|| Self::default().server),
+            ping: kept.into_iter().filter_map(|name| Some((name.clone(), ping.get(&name)?.clone()))).collect(),
+        }
+    }
+
+    pub(crate) fn add_default_headers(&self, headers: &mut HeaderMap) {
+        let version = HeaderValue::try_from(self.newest.to_string()).expect("digits and a dot are a header value");
+        headers.reserve(2 + self.ping.len());
+        headers.entry(API_VERSION).or_insert(version);
+        headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
+        for (name, value) in self.ping.iter().filter(|(name, _)| *name != BUILDER_VERSION) {
+            headers.entry(name).or_insert_with(|| value.clone());
+        }
+    }
+
+    pub(crate) fn builder(&self) -> Option<(HeaderName, HeaderValue)> {
+        self.ping.iter().find(|(name, _)| *name == BUILDER_VERSION).cloned()
+    }
+}
+
+/// Removes the headers that describe a manager or another node, so that clients see one consistent server.
+pub(crate) fn remove_server_headers(headers: &mut HeaderMap) {
+    headers.remove(API_VERSION);
+    headers.remove(header::SERVER);
+}
+
+/// Probes the engine on first use. A disconnect invalidates the cache, because another version may return.
+#[derive(Debug)]
+pub struct Engine {
+    endpoint: Endpoint,
+    cache: RwLock<InfoCache>,
+    probe_lock: Mutex<()>,
+    disconnects: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct InfoCache {
+    /// `None` while no engine is connected.
+    current: Option<LiveEngine>,
+    last: Arc<EngineInfo>,
+    /// Counts the probes.
+    epoch: u64,
+}
+
+#[derive(Debug)]
+struct LiveEngine {
+    info: Arc<EngineInfo>,
+    /// The gateway detects that the engine has stopped when this idle connection closes.
+    _idle: http1::SendRequest<Full<Bytes>>,
+}
+
+impl Engine {
+    /// Does not connect yet.
+    #[must_use]
+    pub fn new(endpoint: Endpoint) -> Arc<Self> {
+        Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Mutex::default(), disconnects: watch::Sender::new(0) })
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    #[must_use]
+    pub fn disconnects(&self) -> watch::Receiver<u64> {
+        self.disconnects.subscribe()
+    }
+
+    /// Returns the most recent information without a probe.
+    pub(crate) fn last_info(&self) -> Arc<EngineInfo> {
+        let cache = self.read();
+        Arc::clone(cache.current.as_ref().map_or(&cache.last, |current| &current.info))
+    }
+
+    /// Probes the engine if the cache is invalid.
+    pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
+        if let Some(info) = self.current() {
+            return Ok(info);
+        }
+        let _one_at_a_time = self.probe_lock.lock().await;
+        if let Some(info) = self.current() {
+            return Ok(info);
+        }
+        let timed_out = |_| BackendError::Timeout { endpoint: self.endpoint.clone(), after: PROBE_TIMEOUT };
+        let info = timeout(PROBE_TIMEOUT, self.probe()).await.map_err(timed_out)??;
+        tracing::info!(endpoint = %self.endpoint, api = %info.newest, "the engine responds");
+        Ok(info)
+    }
+
+    /// Probes the engine after each disconnect, so that the gateway's own responses also carry its version. Runs until dropped.
+    pub async fn watch_version(self: Arc<Self>) {
+        let mut disconnects = self.disconnects();
+        loop {
+            disconnects.borrow_and_update();
+            match self.info().await {
+                Ok(_) => {
+                    if disconnects.changed().await.is_err() {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(error = %chain(&error), "the engine does not respond yet");
+                    sleep(PROBE_RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    fn current(&self) -> Option<Arc<EngineInfo>> {
+        self.read().current.as_ref().map(|current| Arc::clone(&current.info))
+    }
+
+    async fn probe(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
+        let epoch = {
+            let mut cache = self.write();
+            cache.epoch += 1;
+            cache.epoch
+        };
+        let engine = Arc::downgrade(self);
+        let invalidate = move || {
+            if let Some(engine) = engine.upgrade() {
+                engine.invalidate(epoch);
+            }
+        };
+        let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, invalidate).await?;
+        let ping = self.fetch_for_probe(&mut sender, "/_ping").await?;
+        let version = self.fetch_for_probe(&mut sender, "/version").await?;
+        let info = Arc::new(EngineInfo::from_responses(&ping.headers, &version.body));
+        let is_closed = sender.is_closed();
+        {
+            let mut cache = self.write();
+            cache.last = Arc::clone(&info);
+            cache.current = Some(LiveEngine { info: Arc::clone(&info), _idle: sender });
+        }
+        if is_closed {
+            // The close callback ran before the cache was filled.
+            self.invalidate(epoch);
+        }
+        Ok(info)
+    }
+
+    async fn fetch_for_probe(&self, sender: &mut http1::SendRequest<Full<Bytes>>, path: &str) -> Result<BufferedResponse, BackendError> {
+        let broken = |source: hyper::Error| BackendError::broken(&self.endpoint, source);
+        let request = Request::builder().method(Method::GET).uri(path).header(header::HOST, "docker");
+        let request = request.body(Full::default()).expect("the paths are constants");
+        sender.ready().await.map_err(broken)?;
+        let response = sender.send_request(request).await.map_err(broken)?;
+        backend::collect(&self.endpoint, response, VERSION_BYTES_MAX).await
+    }
+
+    /// Does nothing if a newer probe has started since `epoch`.
+    fn invalidate(&self, epoch: u64) {
+        let previous = {
+            let mut cache = self.write();
+            if cache.epoch == epoch { cache.current.take() } else { None }
+        };
+        if previous.is_some() {
+            tracing::info!(endpoint = %self.endpoint, "the engine disconnected");
+            self.disconnects.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Invalidates the cache if a response has a different `Server` header.
+    pub(crate) fn detect_replacement(&self, headers: &HeaderMap) {
+        let Some(server) = headers.get(header::SERVER) else {
+            return;
+        };
+        if self.current().is_some_and(|info| info.server != *server) {
+            let epoch = self.read().epoch;
+            self.invalidate(epoch);
+        }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, InfoCache> {
+        // A poisoned lock is safe to use, because every update is a single assignment.
+        self.cache.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, InfoCache> {
+        self.cache.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

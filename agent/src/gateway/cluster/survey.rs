@@ -1,0 +1,228 @@
+//! Reports to the cluster socket what a node has that matters for a new container, and asks all nodes for that report.
+
+use super::{
+    container_needs::{ComposeService, HostObject, LABEL_RESERVATION},
+    nodes::{NODE_TIMEOUT, Nodes},
+    volume_placeholder::{placeholder_name, requested_volume},
+};
+use crate::gateway::{
+    backends::{engine::Engine, nodes::error_of},
+    http::{
+        body,
+        reply::{self, Body, parse_success},
+        status::ApiError,
+        target::Target,
+    },
+    networks::backing::is_backing_network,
+    remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
+    routes::SURVEY_PATH,
+    task_containers::is_task,
+};
+use crate::{backend::Endpoint, chain, identity::interfaces::interfaces, images::Images};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use swarm_protocol::{
+    images::{FindImageRequest, ImageGrant, ImageList, ImageName, SearchKind},
+    node_stream::NodeSummary,
+};
+use swarm_types::{NodeId, PortProtocol, standalone::ContainerReservation};
+
+/// An empty name or image matches nothing.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SurveyRequest {
+    pub(super) container_name: String,
+    /// The nodes do not receive it.
+    #[serde(skip)]
+    pub(super) image: String,
+    pub(super) objects: BTreeSet<HostObject>,
+    pub(super) compose_service: Option<ComposeService>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeSurvey {
+    /// The id of the container that has the name.
+    pub(super) name_holder: Option<String>,
+    pub(super) images: ImageList,
+    /// The manager finds it in `images`.
+    #[serde(skip)]
+    pub(super) image_id: Option<String>,
+    /// Those of the request that the node has.
+    pub(super) objects: BTreeSet<HostObject>,
+    /// Those volumes among them whose data is on this node, and not on a file server.
+    pub(super) local_volumes: BTreeSet<HostObject>,
+    /// The create requests of the volumes for which the node has a placeholder, by name.
+    pub(super) unplaced_volumes: BTreeMap<String, Value>,
+    /// Whether the node has a container of the Compose project.
+    pub(super) has_project: bool,
+    /// The ports of the other replicas of the Compose service.
+    pub(super) replica_ports: Vec<(PortProtocol, u32)>,
+    /// The standalone containers that run or are about to start, except the one that the new container replaces.
+    pub(super) containers: Vec<ContainerReservation>,
+}
+
+/// Omits the nodes that forbid remote access.
+#[derive(Default)]
+pub(super) struct ClusterSurvey {
+    pub(super) nodes: Vec<(NodeSummary, NodeSurvey)>,
+    pub(super) silent: Vec<NodeSummary>,
+}
+
+impl ClusterSurvey {
+    /// Returns the names of the nodes that have the object.
+    pub(super) fn holders(&self, object: &HostObject) -> Vec<&str> {
+        self.nodes.iter().filter(|(_, report)| report.objects.contains(object)).map(|(node, _)| node.hostname.as_str()).collect()
+    }
+
+    pub(super) fn report_of(&self, id: NodeId) -> Option<&(NodeSummary, NodeSurvey)> {
+        self.nodes.iter().find(|(node, _)| node.id == id)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FetchImage {
+    pub(super) name: ImageName,
+    pub(super) grant: Option<ImageGrant>,
+}
+
+impl Nodes {
+    /// The `skipped` nodes count as silent.
+    pub(super) async fn survey(&self, request: &SurveyRequest, skipped: &[NodeId]) -> Result<ClusterSurvey, ApiError> {
+        let target = &Target::unversioned(SURVEY_PATH);
+        let ask = |node: NodeSummary| async move {
+            let response = self.fetch(&node, Method::POST, target, json!(request).to_string().into());
+            let time_limit = if skipped.contains(&node.id) { Duration::ZERO } else { NODE_TIMEOUT };
+            (tokio::time::timeout(time_limit, response).await, node)
+        };
+        let (nodes, _) = self.select(target).await?;
+        let (mut responses, mut survey) = (stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX), ClusterSurvey::default());
+        while let Some((response, node)) = responses.next().await {
+            match response.map(|response| response.and_then(|response| parse_success(&response).ok_or_else(|| error_of(&response)))) {
+                Ok(Ok(report)) => survey.nodes.push((node, report)),
+                Ok(Err(error)) if matches!(error.status, StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED) => {}
+                _ => survey.silent.push(node),
+            }
+        }
+        for (_, report) in &mut survey.nodes {
+            report.image_id = report.images.id_of(&request.image).map(str::to_owned);
+        }
+        Ok(survey)
+    }
+}
+
+/// Serves the requests that only the cluster socket of a manager sends to a node.
+pub(crate) struct NodeApi {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) images: Option<Images>,
+}
+
+impl NodeApi {
+    /// `POST` to [`SURVEY_PATH`]
+    pub(crate) async fn survey(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let SurveyRequest { container_name, objects, compose_service, .. } = body::read_json(request.into_body()).await?;
+        let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
+        let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
+        for container in listed.as_array().into_iter().flatten() {
+            if container["Names"].as_array().is_some_and(|names| names.contains(&name)) {
+                survey.name_holder = container["Id"].as_str().map(str::to_owned);
+            }
+            // The engine creates a missing directory only when the container starts.
+            let sources = container["Mounts"].as_array().into_iter().flatten().filter_map(|mount| mount["Source"].as_str());
+            survey.objects.extend(sources.map(|path| HostObject::Path(path.to_owned())).filter(|path| objects.contains(path)));
+            if let Some(replica) = HostObject::compose_replica(&container["Labels"]).filter(|replica| objects.contains(replica)) {
+                survey.objects.insert(replica);
+                continue;
+            }
+            if let Some((listed, requested)) = ComposeService::of(&container["Labels"]).zip(compose_service.as_ref()) {
+                survey.has_project |= listed.project == requested.project;
+                if listed == *requested && !listed.is_one_off {
+                    survey.replica_ports.extend(reservation_of(container).ports);
+                }
+            }
+            if !is_task(container) && container["State"] != "exited" && container["State"] != "dead" {
+                survey.containers.push(reservation_of(container));
+            }
+        }
+        let images = self.engine.fetch(Method::GET, &Target::unversioned("/images/json").with_query("?all=1"), Bytes::new()).await?;
+        survey.images = parse_success(&images).ok_or_else(|| error_of(&images))?;
+        for object in objects {
+            if let HostObject::Volume(name) = &object
+                && let Some(placeholder) = self.inspect_object(&Target::unversioned(format!("/volumes/{}", placeholder_name(name)))).await?
+            {
+                survey.unplaced_volumes.extend(requested_volume(&placeholder).map(|request| (name.clone(), request)));
+            }
+            if let HostObject::Volume(name) = &object
+                && let Some(volume) = self.inspect_object(&Target::unversioned(format!("/volumes/{name}"))).await?
+            {
+                let is_local =
+                    volume["Driver"] == "local" && !["nfs", "nfs4", "cifs"].iter().any(|kind| volume["Options"]["type"] == *kind);
+                survey.local_volumes.extend(is_local.then(|| object.clone()));
+                survey.objects.insert(object);
+            } else if self.has_object(&object).await? {
+                survey.objects.insert(object);
+            }
+        }
+        Ok(reply::json(StatusCode::OK, &survey))
+    }
+
+    /// `POST` to [`FETCH_IMAGE_PATH`]
+    pub(crate) async fn fetch_image(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let FetchImage { name, grant } = body::read_json(request.into_body()).await?;
+        let images = self.images.as_ref().ok_or_else(|| ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images"))?;
+        match images.ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant }).await {
+            Ok(true) => Ok(reply::ok()),
+            Ok(false) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no reachable node has the image")),
+            Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),
+        }
+    }
+
+    async fn has_object(&self, object: &HostObject) -> Result<bool, ApiError> {
+        let inspect = async |path| self.inspect_object(&Target::unversioned(path)).await;
+        // A short name may be the prefix of an unrelated id.
+        let is_named = |found: &Value, name: &str| {
+            found["Name"].as_str().is_some_and(|found| found.trim_start_matches('/') == name.trim_start_matches('/'))
+                || name.len() >= SHORT_ID_CHARS
+        };
+        Ok(match object {
+            HostObject::Container(name) => inspect(format!("/containers/{name}/json")).await?.is_some_and(|found| is_named(&found, name)),
+            HostObject::Network(name) => {
+                inspect(format!("/networks/{name}")).await?.is_some_and(|found| is_named(&found, name) && !is_backing_network(&found))
+            }
+            HostObject::Path(path) => {
+                matches!(self.engine.endpoint(), Endpoint::Unix(_)) && tokio::fs::symlink_metadata(path).await.is_ok()
+            }
+            HostObject::Address(address) => {
+                let interfaces = interfaces().map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, chain(&error)))?;
+                interfaces.iter().any(|interface| interface.addresses.contains(address))
+            }
+            // The caller looks for these.
+            HostObject::Volume(_) | HostObject::ComposeReplica(_) => false,
+        })
+    }
+
+    /// Returns `None` for an unknown or invalid name.
+    async fn inspect_object(&self, target: &Target) -> Result<Option<Value>, ApiError> {
+        let response = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
+        if response.status.is_server_error() { Err(error_of(&response)) } else { Ok(parse_success(&response)) }
+    }
+}
+
+fn reservation_of(container: &Value) -> ContainerReservation {
+    let label = container["Labels"][LABEL_RESERVATION].as_str().unwrap_or_default();
+    let mut reservation: ContainerReservation = serde_json::from_str(label).unwrap_or_default();
+    let published = container["Ports"].as_array().into_iter().flatten();
+    reservation
+        .ports
+        .extend(published.filter_map(|port| Some((port["Type"].as_str()?.parse().ok()?, port["PublicPort"].as_u64()?.try_into().ok()?))));
+    reservation
+}

@@ -1,0 +1,49 @@
+//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same ports, subnets and container labels.
+
+use crate::gateway::{backends::engine::Engine, http::status::ApiError};
+use crate::{backend, error_chain::chain, membership::NodeView};
+use http::{Method, StatusCode};
+use serde_json::Value;
+use std::{error::Error, time::Duration};
+
+/// A dockerd whose swarm has no leader responds to `/info` after up to 20 s.
+const INFO_TIMEOUT: Duration = Duration::from_secs(30);
+const INFO_BYTES_MAX: usize = 16 << 20;
+
+/// Succeeds on a member, so that `--force-new-cluster` always works. Succeeds without an engine too, because a node may join before its
+/// engine starts.
+pub(super) async fn reject_engine_in_swarm_mode(engine: &Engine, view: &NodeView) -> Result<(), ApiError> {
+    if view.node_id.is_some() {
+        return Ok(());
+    }
+    let endpoint = engine.endpoint();
+    let read_info = async {
+        let response = backend::fetch(endpoint, Method::GET, "/info", INFO_TIMEOUT, INFO_BYTES_MAX).await?;
+        Ok::<Value, Box<dyn Error + Send + Sync>>(serde_json::from_slice(&response.body)?)
+    };
+    match read_info.await {
+        Ok(info) => check_swarm_mode(&info["Swarm"], &endpoint.to_string()),
+        Err(error) => {
+            tracing::warn!(error = %chain(&*error), "could not check whether dockerd is in swarm mode");
+            Ok(())
+        }
+    }
+}
+
+/// The command in the error names the engine's socket, because `DOCKER_HOST` may point to the agent.
+fn check_swarm_mode(swarm: &Value, endpoint: &str) -> Result<(), ApiError> {
+    let state = swarm["LocalNodeState"].as_str().unwrap_or_default();
+    if matches!(state, "" | "inactive") {
+        return Ok(());
+    }
+    let (preparation, force) = if state == "active" && swarm["ControlAvailable"] != true {
+        ("Drain this node in the Docker swarm.", "")
+    } else {
+        ("Drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.", " --force")
+    };
+    let message = format!(
+        "dockerd on this host is in swarm mode ({state}), and a host can be in only one swarm.\n{preparation}\n\
+         Then run \"docker --host {endpoint} swarm leave{force}\" and try again."
+    );
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+}

@@ -1,0 +1,139 @@
+//! Pins a tag that no registry knows to the image that a node of the cluster has under it.
+//!
+//! Clients pin the image of a service with the digest from `/distribution`. If the registry fails, a manager responds with the digest of
+//! the image's config. The clients' rules for pinning, such as `--no-resolve-image`, therefore also hold without a registry.
+
+use crate::gateway::{
+    backends::{engine::Engine, manager::ManagerClient, nodes::read_json},
+    http::{
+        body,
+        reply::{self, Body, parse_success},
+        status::ApiError,
+        target::{Target, query_pairs},
+    },
+};
+use crate::{
+    chain,
+    images::Images,
+    membership::{ManagerView, Membership},
+};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use swarm_protocol::Caller;
+use swarm_protocol::images::{ImageName, SearchKind};
+use swarm_types::{
+    Platform,
+    distribution::{Distribution, unpinned_warning},
+};
+
+const IMAGE_POINTER: &str = "/TaskTemplate/ContainerSpec/Image";
+/// From this major version on, `docker service update --image` does not ask for the digest.
+const FIRST_CLIENT_WITHOUT_PINNING: u32 = 29;
+
+pub(crate) struct ImagePinning {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) manager: ManagerClient,
+    pub(crate) membership: Arc<dyn Membership>,
+    pub(crate) images: Option<Images>,
+}
+
+impl ImagePinning {
+    /// `GET /distribution/{name}/json`
+    pub(crate) async fn distribution(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        reference: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        let response = self.engine.forward(request, target).await?;
+        let Some(name) = ImageName::parse(reference).filter(|_| !response.status().is_success()) else { return Ok(response) };
+        Ok(self.pin_to_cluster(&name).await.map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
+    }
+
+    /// `POST /services/{id}/update`. Pins a changed image for the clients that omit it, whose second update would otherwise not roll.
+    pub(crate) async fn update_service(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
+        let is_rollback = query_pairs(&target.query).iter().any(|(key, value)| key == "rollback" && value == "previous");
+        if is_rollback || !omits_pinning(request.headers()) || self.membership.view().manager != ManagerView::Ready {
+            return self.manager.forward(request, target, caller).await;
+        }
+        let (mut head, incoming) = request.into_parts();
+        let mut bytes = body::read(incoming).await?;
+        let (mut spec, mut warning) = (serde_json::from_slice::<Value>(&bytes).unwrap_or_default(), None);
+        if let Some((name, stored)) = self.changed_tag(&spec, target, caller).await {
+            match self.resolve_tag(&name, &head.headers).await {
+                Some(distribution) => bytes = pin_spec(&mut spec, &name, &distribution).to_string().into(),
+                // Without its pin the next such update would change nothing, and could not be told from one that names no image.
+                None if stored.starts_with(&format!("{name}@")) => {
+                    spec["TaskTemplate"]["ContainerSpec"]["Image"] = stored.into();
+                    bytes = spec.to_string().into();
+                    warning = Some(format!("image {name} could not be accessed on a registry, so the service keeps its digest"));
+                }
+                None => warning = Some(unpinned_warning(&name.to_string())),
+            }
+        }
+        head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
+        let response = self.manager.forward_with_body(Request::from_parts(head, reply::full(bytes)), target, caller).await?;
+        let Some(warning) = warning.filter(|_| response.status().is_success()) else { return Ok(response) };
+        let mut warnings = read_json(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
+        warnings.push(warning.into());
+        Ok(reply::json(StatusCode::OK, &json!({"Warnings": warnings})))
+    }
+
+    /// Returns the image of the spec and the stored one, if the former has no digest and they differ.
+    async fn changed_tag(&self, spec: &Value, target: &Target, caller: &Caller) -> Option<(ImageName, String)> {
+        let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
+        let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
+        let stored = self.manager.fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller).await?;
+        let stored = parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
+        (stored != image).then_some((name, stored))
+    }
+
+    /// Returns what a client would get from `/distribution`.
+    async fn resolve_tag(&self, name: &ImageName, headers: &HeaderMap) -> Option<Distribution> {
+        match self.engine.query_registry(name, headers).await {
+            None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
+            distribution => distribution,
+        }
+    }
+
+    /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to each node, as in Docker.
+    async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
+        let is_manager = self.membership.view().manager == ManagerView::Ready;
+        let images = self.images.as_ref().filter(|_| is_manager && name.digest().is_none() && !name.has_registry())?;
+        let pinned = async {
+            let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await? else { return Ok(None) };
+            let pinned = images.pin(&source, &stored_name).await?;
+            tracing::info!(image = %name, %pinned, source = source.hostname, "pinned an image without a registry");
+            let descriptor = json!({"mediaType": "application/vnd.oci.image.config.v1+json", "digest": pinned.digest(), "size": 0});
+            let Platform { architecture, os } = source.copy.platform;
+            Ok::<_, crate::images::ImageError>(Some(
+                json!({"Descriptor": descriptor, "Platforms": [{"architecture": architecture, "os": os}]}),
+            ))
+        };
+        pinned.await.inspect_err(|error| tracing::warn!(image = %name, error = %chain(error), "could not pin an image")).ok()?
+    }
+}
+
+/// The spec must have an image.
+fn pin_spec<'a>(spec: &'a mut Value, name: &ImageName, distribution: &Distribution) -> &'a Value {
+    let task = &mut spec["TaskTemplate"];
+    task["ContainerSpec"]["Image"] = format!("{name}@{}", distribution.descriptor.digest).into();
+    let platforms = distribution.platforms();
+    // The manager rejects a placement of another type.
+    if !platforms.is_empty() && (task["Placement"].is_object() || task["Placement"].is_null()) {
+        task["Placement"]["Platforms"] = json!(platforms);
+    }
+    spec
+}
+
+fn omits_pinning(headers: &HeaderMap) -> bool {
+    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.strip_prefix("Docker-Client/"));
+    version.and_then(|version| version.split('.').next()?.parse::<u32>().ok()).is_some_and(|major| major >= FIRST_CLIENT_WITHOUT_PINNING)
+}

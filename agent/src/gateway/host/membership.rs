@@ -1,0 +1,90 @@
+//! Serves the requests that change this host's membership: init, restore, join, reconnect, leave and unlock.
+
+use super::{HostApi, engine_swarm::reject_engine_in_swarm_mode};
+use crate::gateway::http::{
+    body,
+    reply::{self, Body},
+    status::{self, ApiError},
+    target::query_pairs,
+};
+use crate::membership::ManagerView;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use swarm_protocol::{CLUSTER_PORT, UnlockRequest};
+use swarm_types::{InitRequest, backup::BackupHeader};
+
+/// Managers hold the whole state in memory, so a real backup is far smaller. The agent rejects a larger one.
+const BACKUP_BYTES_MAX: usize = (16_usize << 20).saturating_mul(1024);
+
+impl HostApi {
+    pub(crate) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let params = body::read_json(request.into_body()).await?;
+        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        let node_id = self.membership.init(params, None).await?;
+        Ok(reply::json(StatusCode::OK, &node_id))
+    }
+
+    /// Buffers the backup stream, so that a broken upload changes nothing on the host. The query holds the node's fields of an init request.
+    pub(crate) async fn restore(&self, request: Request<Incoming>, query: &str) -> Result<Response<Body>, ApiError> {
+        let backup = body::read_up_to(request.into_body(), BACKUP_BYTES_MAX).await?;
+        BackupHeader::read(&mut &backup[..]).map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+        let mut fields = serde_json::json!({"ListenAddr": format!("0.0.0.0:{CLUSTER_PORT}")});
+        for (name, value) in query_pairs(query).into_iter().filter(|(_, value)| !value.is_empty()) {
+            fields[&*name] = value.into();
+        }
+        let params: InitRequest = body::decode(fields.to_string().as_bytes())?;
+        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        Ok(reply::json(StatusCode::OK, &self.membership.init(params, Some(backup)).await?))
+    }
+
+    pub(crate) async fn reconnect(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        self.membership.reconnect(body::read_json(request.into_body()).await?).await?;
+        Ok(reply::ok())
+    }
+
+    pub(crate) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let params = body::read_json(request.into_body()).await?;
+        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        self.membership.join(params).await?;
+        Ok(reply::ok())
+    }
+
+    pub(crate) async fn leave(&self, query: &str) -> Result<Response<Body>, ApiError> {
+        self.membership.leave(is_set(query, "force")).await?;
+        Ok(reply::ok())
+    }
+
+    pub(crate) async fn unlock(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let view = self.membership.view();
+        match view.manager {
+            ManagerView::Ready => Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked")),
+            ManagerView::Locked => {
+                let params: UnlockRequest = body::read_json(request.into_body()).await?;
+                self.membership.unlock(params.unlock_key).await?;
+                Ok(reply::ok())
+            }
+            ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
+        }
+    }
+}
+
+/// Reads a boolean query parameter by Docker's rules.
+fn is_set(query: &str, key: &str) -> bool {
+    let value = query_pairs(query).into_iter().find(|(name, _)| name == key).map(|(_, value)| value.trim().to_ascii_lowercase());
+    value.is_some_and(|value| !matches!(value.as_str(), "" | "0" | "no" | "false" | "none"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_set;
+
+    #[test]
+    fn boolean_parameters_follow_docker() {
+        for set in ["?force=1", "?force=true", "?a=b&force=xx", "?force=TRUE", "?%66orce=%31"] {
+            assert!(is_set(set, "force"), "{set}");
+        }
+        for unset in ["", "?", "?force", "?force=", "?force=0", "?force=False", "?force=no", "?force=none", "?force=%30", "?forced=1"] {
+            assert!(!is_set(unset, "force"), "{unset}");
+        }
+    }
+}

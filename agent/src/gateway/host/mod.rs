@@ -1,0 +1,26 @@
+//! Serves the requests that combine this host's engine with its membership in the cluster.
+
+mod doctor;
+mod engine_swarm;
+mod events;
+mod image_pinning;
+mod info;
+mod membership;
+
+pub(super) use image_pinning::ImagePinning;
+
+use super::{
+    backends::{engine::Engine, manager::ManagerClient},
+    networks::NetworkApi,
+};
+use crate::{doctor::Doctor, membership::Membership};
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(crate) struct HostApi {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) manager: ManagerClient,
+    pub(crate) membership: Arc<dyn Membership>,
+    pub(crate) networks: NetworkApi,
+    pub(crate) doctor: Option<Arc<Doctor>>,
+}

@@ -1,0 +1,97 @@
+//! Maps backing networks to cluster networks.
+//!
+//! A *backing network* is the engine network that implements a cluster network on this host. Clients never see it. It can outlive its
+//! cluster network, so it never decides what a name means.
+
+use super::NetworkApi;
+use crate::gateway::http::{status::ApiError, target::Target};
+use crate::{
+    error_chain::chain,
+    network::{LABEL_NODE_LOCAL, Networks, OPTION_NETWORK},
+};
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use serde::Deserialize as _;
+use serde_json::Value;
+use swarm_types::{Ipam, Network};
+
+pub(crate) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
+
+#[derive(Debug, Clone)]
+pub(crate) struct BackingNetwork {
+    pub(crate) engine_id: String,
+    pub(crate) engine_name: String,
+    pub(crate) cluster_id: String,
+    /// A node-local network with the settings of this host. The node has no table for it.
+    pub(crate) node_local: Option<Network>,
+}
+
+impl BackingNetwork {
+    /// Returns `None` for a local network. Accepts the backing networks of other agents on the same engine.
+    pub(crate) fn of(network: &Value) -> Option<Self> {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let cluster_id = network["Options"][OPTION_NETWORK].as_str()?.to_owned();
+        let described = serde_json::from_str(&text(&network["Labels"][LABEL_NODE_LOCAL])).ok();
+        let node_local = described.map(|described| Network { ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(), ..described });
+        Some(Self { engine_id: text(&network["Id"]), engine_name: text(&network["Name"]), cluster_id, node_local })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct BackingNetworks {
+    pub(crate) listed: Vec<BackingNetwork>,
+    /// Also knows the networks that the engine has removed.
+    pub(crate) networks: Option<Networks>,
+}
+
+impl BackingNetworks {
+    pub(crate) fn node_local(&self) -> impl Iterator<Item = &Network> {
+        self.listed.iter().filter_map(|network| network.node_local.as_ref())
+    }
+
+    /// Finds a node-local network by name, or else by id prefix.
+    pub(crate) fn find_node_local(&self, reference: &str) -> Option<&Network> {
+        let named = self.node_local().filter(|network| network.name == reference).max_by_key(|network| network.created);
+        named.or_else(|| self.node_local().find(|network| network.id.starts_with(reference)))
+    }
+
+    pub(crate) fn cluster_id(&self, engine_id: &str) -> Option<String> {
+        let listed = self.listed.iter().find(|network| network.engine_id == engine_id).map(|network| network.cluster_id.clone());
+        listed.or_else(|| Some(self.networks.as_ref()?.cluster_id_of(engine_id)?.to_string()))
+    }
+}
+
+impl NetworkApi {
+    pub(crate) async fn backing_networks(&self) -> Result<BackingNetworks, ApiError> {
+        let listed = self.engine_networks().await?.iter().filter_map(BackingNetwork::of).collect();
+        Ok(BackingNetworks { listed, networks: self.networks.clone() })
+    }
+
+    pub(crate) async fn engine_networks(&self) -> Result<Vec<Value>, ApiError> {
+        read_list(&self.engine.fetch(Method::GET, &Target::unversioned("/networks"), Bytes::new()).await?.body)
+    }
+
+    /// Frees the name that a removed cluster network still has in the engine. That fails while a task is stopping on the network.
+    pub(crate) async fn remove_if_orphaned(&self, backing: &BackingNetwork) {
+        if let Some(networks) = &self.networks
+            && let Err(error) = networks.remove_if_orphaned(&backing.engine_id).await
+        {
+            tracing::info!(network = backing.engine_name, error = %chain(&error), "could not remove the engine's copy of a network");
+        }
+    }
+}
+
+pub(crate) fn is_backing_network(network: &Value) -> bool {
+    BackingNetwork::of(network).is_some()
+}
+
+/// Strips the suffix that a backing network gets if its name is taken. The name of a cluster network has no dot.
+pub(crate) fn cluster_name(engine_name: &str) -> &str {
+    engine_name.split_once('.').map_or(engine_name, |(name, _)| name)
+}
+
+pub(crate) fn read_list(body: &Bytes) -> Result<Vec<Value>, ApiError> {
+    let unreadable = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a list of networks cannot be read: {error}"));
+    let list: Option<Vec<Value>> = serde_json::from_slice(body).map_err(unreadable)?;
+    Ok(list.unwrap_or_default())
+}

@@ -1,0 +1,275 @@
+//! Serves `/networks`, where the engine's and the cluster's networks share one namespace, as in Docker.
+//!
+//! A manager responds from the cluster's state. A worker, or a manager without a leader, responds from its own tables. Like Docker's
+//! workers, it knows the ingress network and the networks of its tasks and running containers.
+
+mod attach;
+pub(super) mod backing;
+pub(super) mod container_networks;
+mod node_networks;
+mod prune;
+mod volumes_from;
+
+pub(super) use attach::networks_of;
+
+use self::backing::{is_backing_network, read_list};
+use super::{
+    backends::{engine::Engine, manager::ManagerClient},
+    http::{
+        filters::Filters,
+        reply::{self, Body, parse_success, relay},
+        status::{self, ApiError},
+        target::{Target, query_pairs},
+        version::NEWEST,
+    },
+};
+use crate::{membership::Membership, network::Networks};
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use swarm_protocol::Caller;
+use swarm_protocol::NetworkView;
+use swarm_types::{DRIVER_OVERLAY, ENGINE_NETWORKS, network_inspection::NetworkInspection};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct NetworkRef<'a> {
+    id: &'a str,
+    name: &'a str,
+}
+
+impl<'a> NetworkRef<'a> {
+    fn of(network: &'a Value) -> Option<Self> {
+        Some(Self { id: network["Id"].as_str()?, name: network["Name"].as_str()? })
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum NetworkOwner {
+    Engine,
+    Cluster,
+    /// Holds the error message.
+    Ambiguous(String),
+}
+
+#[derive(Clone)]
+pub(crate) struct NetworkApi {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) manager: ManagerClient,
+    pub(crate) membership: Arc<dyn Membership>,
+    /// Without it, standalone containers cannot attach to cluster networks.
+    pub(crate) networks: Option<Networks>,
+}
+
+impl NetworkApi {
+    /// `GET /networks`
+    pub(crate) async fn list(&self, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
+        let engine = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
+        if !engine.status.is_success() {
+            return Ok(relay(engine));
+        }
+        let mut list = match self.manager.fetch_if_leader(Method::GET, target, caller).await {
+            Some(response) if response.status.is_success() => read_list(&response.body)?,
+            Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(response)),
+            _ => {
+                let filters = Filters::of(&target.query).unwrap_or_default();
+                let (view, backing) = (self.network_view(), self.backing_networks().await?);
+                node_networks::list(&view, backing.node_local(), &filters).into_iter().map(|network| json!(network)).collect()
+            }
+        };
+        list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_backing_network(network)));
+        Ok(reply::json(StatusCode::OK, &list))
+    }
+
+    /// `GET /networks/{id}` and `DELETE /networks/{id}`.
+    pub(crate) async fn inspect_or_remove(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        caller: &Caller,
+    ) -> Result<Response<Body>, ApiError> {
+        let name = target.path.trim_start_matches("/networks/");
+        let lookup = target.with_query(without_scope(&target.query));
+        let scope = query_pairs(&target.query).into_iter().find(|(key, _)| key == "scope").map(|(_, scope)| scope);
+        let (is_local_only, is_cluster_only) = (scope.as_deref() == Some("local"), scope.as_deref() == Some("swarm"));
+        let is_delete = *request.method() == Method::DELETE;
+        let engine = self.engine.fetch(Method::GET, &lookup, Bytes::new()).await?;
+        let native = parse_success::<Value>(&engine).filter(|network| !is_backing_network(network));
+        let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
+        let view = self.network_view();
+        // Without a manager, the name of a local network is never ambiguous.
+        let table = view.find_table(name).filter(|_| !is_local_only && local.is_none_or(|local| local.name != name));
+        let response = match () {
+            () if is_local_only => None,
+            () if local.is_some() || (table.is_some() && !is_delete) => self.manager.fetch_if_leader(Method::GET, &lookup, caller).await,
+            () => self.manager.fetch(Method::GET, &lookup, caller, Bytes::new()).await,
+        };
+        let cluster = match &response {
+            Some(response) => parse_success::<NetworkInspection>(response),
+            None if table.is_none() && local.is_none() && !is_local_only => {
+                let network = self.backing_networks().await?.find_node_local(name).cloned();
+                network.map(|network| NetworkInspection { network, ..NetworkInspection::default() })
+            }
+            None => table.and_then(|table| node_networks::inspect(table, target.version.unwrap_or(NEWEST))),
+        };
+        let global = cluster.as_ref().map(|cluster| NetworkRef { id: &cluster.network.id, name: &cluster.network.name });
+        match (owner(name, local, global), cluster, response) {
+            (NetworkOwner::Ambiguous(reason), ..) => Err(ApiError::new(StatusCode::BAD_REQUEST, reason)),
+            (NetworkOwner::Cluster, _, None) if is_delete => {
+                Err(ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) })
+            }
+            (NetworkOwner::Cluster, Some(cluster), _) if is_delete => {
+                self.manager.forward(request, &target.at(format!("/networks/{}", cluster.network.id)), caller).await
+            }
+            (NetworkOwner::Cluster, Some(cluster), _) => Ok(reply::json(StatusCode::OK, &self.with_node_details(cluster, target).await?)),
+            // The manager returned an error other than 404.
+            (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
+            _ => match native {
+                // The engine found a backing network.
+                None if engine.status.is_success() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
+                _ if is_delete => self.engine.forward(request, target).await,
+                Some(network) if is_cluster_only && is_predefined(&network) => Ok(reply::json(StatusCode::OK, &as_predefined(network))),
+                // Clients resolve a service's networks with this scope, and Docker rejects a service on a local network.
+                Some(network) if is_cluster_only => Err(not_for_services(network["Name"].as_str().unwrap_or_default())),
+                _ => Ok(relay(engine)),
+            },
+        }
+    }
+
+    /// Adds what only a node of the network knows: its own containers, its peers and, on request, the services.
+    async fn with_node_details(&self, mut cluster: NetworkInspection, target: &Target) -> Result<NetworkInspection, ApiError> {
+        let backing = self.backing_networks().await?.listed.into_iter().find(|backing| backing.cluster_id == cluster.network.id);
+        if let Some(backing) = backing {
+            cluster.network = backing.node_local.unwrap_or(cluster.network);
+            // The list omits the attached containers.
+            let response = self.engine.fetch(Method::GET, &target.at(format!("/networks/{}", backing.engine_id)), Bytes::new()).await?;
+            let inspected: Value = parse_success(&response).unwrap_or_default();
+            let containers = inspected["Containers"].as_object().filter(|containers| !containers.is_empty());
+            cluster.network.containers = containers.map(|containers| containers.clone().into_iter().collect());
+        }
+        let view = self.network_view();
+        if let Some(table) = view.find_table(&cluster.network.id).filter(|_| cluster.network.driver == DRIVER_OVERLAY) {
+            cluster.network.containers.get_or_insert_default();
+            cluster.peers = node_networks::peers(&view, table);
+            let is_true = |value: &str| matches!(&*value.to_ascii_lowercase(), "1" | "t" | "true");
+            if query_pairs(&target.query).iter().any(|(key, value)| key == "verbose" && is_true(value)) {
+                cluster.services = node_networks::services(&view, table);
+            }
+        }
+        Ok(cluster)
+    }
+
+    fn network_view(&self) -> NetworkView {
+        self.networks.as_ref().map(Networks::view).unwrap_or_default()
+    }
+
+    /// `POST /networks/create`. The driver or the scope selects the backend. A name must be unique across both, as in Docker.
+    pub(crate) async fn create(&self, bytes: Bytes, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
+        let spec: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
+        let is = |key: &str, word: &str| spec.get(key).and_then(Value::as_str) == Some(word);
+        // The backends reject predefined names with their own message.
+        let name = spec.get("Name").and_then(Value::as_str).filter(|name| !name.is_empty() && !ENGINE_NETWORKS.contains(name));
+        let taken = |name: &str| ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
+        if spec.get("ConfigOnly") == Some(&Value::Bool(true)) || (!is("Driver", "overlay") && !is("Scope", "swarm")) {
+            if let Some(name) = name {
+                if self.is_name_in_cluster(name, target, caller).await {
+                    return Err(taken(name));
+                }
+                if let Some(backing) = self.backing_networks().await?.listed.iter().find(|backing| backing.engine_name == name) {
+                    self.remove_if_orphaned(backing).await;
+                }
+            }
+            return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
+        }
+        let refused = || ApiError { status: StatusCode::FORBIDDEN, ..status::no_manager(&self.membership.view()) };
+        self.manager.require_manager().map_err(|_| refused())?;
+        if let Some(name) = name
+            && self.is_name_in_engine(name).await
+        {
+            return Err(taken(name));
+        }
+        let response = self.manager.fetch(Method::POST, target, caller, bytes).await.ok_or_else(refused)?;
+        Ok(relay(response))
+    }
+
+    /// Returns false if the cluster is unavailable, so that local networks can still be created.
+    async fn is_name_in_cluster(&self, name: &str, target: &Target, caller: &Caller) -> bool {
+        let response = self.manager.fetch_if_leader(Method::GET, &target.at(format!("/networks/{name}")), caller).await;
+        let found = response.filter(|response| response.status.is_success());
+        found.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok()).is_some_and(|network| network["Name"] == name)
+    }
+
+    /// Ignores backing networks. Returns false if the engine is down, so that cluster networks can still be created.
+    async fn is_name_in_engine(&self, name: &str) -> bool {
+        let list = self.engine_networks().await.unwrap_or_default();
+        list.iter().any(|network| network["Name"] == name && !is_backing_network(network))
+    }
+}
+
+/// Applies Docker's precedence: full id, full name, id prefix.
+fn owner(input: &str, engine: Option<NetworkRef<'_>>, cluster: Option<NetworkRef<'_>>) -> NetworkOwner {
+    let (Some(engine), Some(cluster)) = (engine, cluster) else {
+        return if cluster.is_some() { NetworkOwner::Cluster } else { NetworkOwner::Engine };
+    };
+    let ambiguous = |by: &str| NetworkOwner::Ambiguous(format!("2 matches found based on {by}: network {input} is ambiguous"));
+    match () {
+        () if engine.id == input => NetworkOwner::Engine,
+        () if cluster.id == input => NetworkOwner::Cluster,
+        () if engine.name == input && cluster.name == input => ambiguous("name"),
+        () if engine.name == input => NetworkOwner::Engine,
+        () if cluster.name == input => NetworkOwner::Cluster,
+        () => ambiguous("ID prefix"),
+    }
+}
+
+fn not_for_services(name: &str) -> ApiError {
+    let text = format!(
+        "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as those created with \
+         the overlay driver."
+    );
+    ApiError::new(StatusCode::FORBIDDEN, text)
+}
+
+pub(crate) fn is_predefined(network: &Value) -> bool {
+    network["Name"].as_str().is_some_and(|name| ENGINE_NETWORKS.contains(&name))
+}
+
+/// Uses the name as the id, because a predefined network has a different id on each engine.
+fn as_predefined(mut network: Value) -> Value {
+    network["Id"] = network["Name"].clone();
+    network["Scope"] = "swarm".into();
+    network
+}
+
+/// The gateway applies the scope itself.
+fn without_scope(query: &str) -> String {
+    let kept: Vec<_> = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("scope=")).collect();
+    if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_ids_and_names_take_precedence_over_prefixes() {
+        let found = |id, name| Some(NetworkRef { id, name });
+        let (engine, cluster) = (found("abc1", "front"), found("abd2", "back"));
+        assert_eq!(owner("abc1", engine, cluster), NetworkOwner::Engine);
+        assert_eq!(owner("abd2", engine, cluster), NetworkOwner::Cluster);
+        assert_eq!(owner("back", engine, cluster), NetworkOwner::Cluster);
+        let both = owner("ab", engine, cluster);
+        assert_eq!(both, NetworkOwner::Ambiguous("2 matches found based on ID prefix: network ab is ambiguous".into()));
+        assert!(matches!(owner("x", found("1", "x"), found("2", "x")), NetworkOwner::Ambiguous(_)));
+        assert_eq!(
+            (owner("x", None, cluster), owner("x", engine, None), owner("x", None, None)),
+            (NetworkOwner::Cluster, NetworkOwner::Engine, NetworkOwner::Engine)
+        );
+    }
+
+    #[test]
+    fn lookups_drop_the_scope_parameter() {
+        assert_eq!(without_scope("?scope=local&verbose=1"), "?verbose=1");
+    }
+}

@@ -1,0 +1,265 @@
+//! Accepts API connections on Unix sockets and on TCP, with or without TLS. Never replaces the socket of a running agent.
+
+mod tls;
+
+pub use tls::{ServerTlsError, server_tls};
+
+use crate::backend::{ByteStream, Endpoint};
+use nix::unistd::{Gid, Group, Uid};
+use rustls::ServerConfig;
+use std::{
+    fs, io,
+    net::IpAddr,
+    os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use swarm_protocol::Caller;
+use tokio::{
+    net::{TcpListener, TcpStream, UnixListener},
+    time::{sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// Members of this group may use the socket, as with dockerd.
+const GROUP: &str = "docker";
+const SOCKET_MODE: u32 = 0o660;
+const DIRECTORY_MODE: u32 = 0o755;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Avoids a busy loop when the process has no file descriptors left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time for open requests to finish at shutdown.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum BindError {
+    #[error("{0} is in use by another process; is another agent running?")]
+    InUse(Endpoint),
+    #[error("{0} exists and is not a socket")]
+    NotSocket(PathBuf),
+    #[error("could not listen on {endpoint}")]
+    Io {
+        endpoint: Endpoint,
+        #[source]
+        source: io::Error,
+    },
+}
+
+#[derive(Debug)]
+pub struct Listener {
+    endpoint: Endpoint,
+    transport: Transport,
+}
+
+#[derive(Debug)]
+enum Transport {
+    Unix { listener: UnixListener, file: Option<SocketFile> },
+    Tcp { listener: TcpListener, tls: Option<Arc<ServerConfig>> },
+}
+
+/// Removes the socket file on drop, unless another file has replaced it.
+#[derive(Debug)]
+struct SocketFile {
+    path: PathBuf,
+    id: (u64, u64),
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        let is_ours = fs::symlink_metadata(&self.path).is_ok_and(|meta| (meta.dev(), meta.ino()) == self.id);
+        if is_ours && let Err(error) = fs::remove_file(&self.path) {
+            tracing::warn!(%error, path = %self.path.display(), "the socket could not be removed");
+        }
+    }
+}
+
+impl Listener {
+    /// `tls` applies only to TCP. A failure leaves no file behind.
+    pub async fn bind(endpoint: &Endpoint, tls: Option<Arc<ServerConfig>>) -> Result<Self, BindError> {
+        let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
+        let transport = match endpoint {
+            Endpoint::Unix(path) => {
+                remove_stale_socket(endpoint, path).await?;
+                let (listener, file) = bind_unix(path).map_err(failed)?;
+                Transport::Unix { listener, file: Some(file) }
+            }
+            Endpoint::Tcp(authority) => Transport::Tcp { listener: TcpListener::bind(authority).await.map_err(failed)?, tls },
+        };
+        Ok(Self { endpoint: endpoint.clone(), transport })
+    }
+
+    /// Uses a socket that systemd bound to `path`, and never removes its file. The unit sets no group, because the group may not exist.
+    pub fn adopt(path: &Path, inherited: std::os::unix::net::UnixListener) -> Result<Self, BindError> {
+        let endpoint = Endpoint::Unix(path.to_owned());
+        match set_access(path).and_then(|()| inherited.set_nonblocking(true)).and_then(|()| UnixListener::from_std(inherited)) {
+            Ok(listener) => Ok(Self { endpoint, transport: Transport::Unix { listener, file: None } }),
+            Err(source) => Err(BindError::Io { endpoint, source }),
+        }
+    }
+
+    /// Returns the bound port, which is useful after binding port 0.
+    #[must_use]
+    pub fn tcp_port(&self) -> Option<u16> {
+        match &self.transport {
+            Transport::Unix { .. } => None,
+            Transport::Tcp { listener, .. } => listener.local_addr().ok().map(|addr| addr.port()),
+        }
+    }
+
+    /// Accepts a connection without TLS, for a server other than the gateway. Returns `None` when `stop` is cancelled.
+    pub(crate) async fn accept_plain(&self, stop: &CancellationToken) -> Option<Box<dyn ByteStream>> {
+        loop {
+            let accepted = match &self.transport {
+                Transport::Unix { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
+                Transport::Tcp { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
+            };
+            if let Ok(stream) = accepted {
+                return Some(stream);
+            }
+        }
+    }
+
+    /// Passes each connection to `serve` until `stop` is cancelled, then gives open connections a grace period.
+    pub(crate) async fn serve<F: Future<Output = ()> + Send + 'static>(
+        self,
+        serve: impl Fn(Box<dyn ByteStream>, Caller) -> F + Clone + Send + 'static,
+        stop: CancellationToken,
+    ) {
+        tracing::info!(endpoint = %self.endpoint, "the API is served");
+        let connections = TaskTracker::new();
+        match self.transport {
+            Transport::Unix { listener, file } => {
+                while let Some(stream) = accept(listener.accept(), &stop).await {
+                    if let Ok((stream, _)) = stream {
+                        let client =
+                            stream.peer_cred().map_or_else(|error| format!("unknown ({error})"), |peer| format!("uid {}", peer.uid()));
+                        connections.spawn(serve(Box::new(stream), Caller::new(client)));
+                    }
+                }
+                drop(file);
+            }
+            Transport::Tcp { listener, tls } => {
+                while let Some(stream) = accept(listener.accept(), &stop).await {
+                    if let Ok((stream, from)) = stream {
+                        drop(stream.set_nodelay(true));
+                        let accepted = accept_tls(stream, from.ip(), tls.clone());
+                        let serve = serve.clone();
+                        connections.spawn(async move {
+                            let Some((stream, caller)) = accepted.await else { return };
+                            serve(stream, caller).await;
+                        });
+                    }
+                }
+            }
+        }
+        connections.close();
+        if timeout(STOP_GRACE, connections.wait()).await.is_err() {
+            tracing::debug!(endpoint = %self.endpoint, open = connections.len(), "aborting open requests");
+        }
+    }
+}
+
+/// Returns `None` at shutdown. Pauses before it returns an error.
+async fn accept<T>(accepted: impl Future<Output = io::Result<T>>, stop: &CancellationToken) -> Option<io::Result<T>> {
+    // Both are cancel-safe.
+    let accepted = tokio::select! {
+        () = stop.cancelled() => return None,
+        accepted = accepted => accepted,
+    };
+    if let Err(error) = &accepted {
+        tracing::warn!(%error, "a connection could not be accepted");
+        sleep(ACCEPT_PAUSE).await;
+    }
+    Some(accepted)
+}
+
+/// Names the caller by its address, and by the subject of its certificate. Returns `None` after a failed handshake.
+async fn accept_tls(stream: TcpStream, from: IpAddr, tls: Option<Arc<ServerConfig>>) -> Option<(Box<dyn ByteStream>, Caller)> {
+    let Some(tls) = tls else { return Some((Box::new(stream), Caller::new(from.to_string()))) };
+    let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let stream = handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()?;
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let parsed = certificate.and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let name = parsed.map_or_else(|| from.to_string(), |(_, parsed)| format!("{} at {from}", parsed.subject()));
+    Some((Box::new(stream), Caller::new(name)))
+}
+
+/// Fails if a process still listens on the path.
+async fn remove_stale_socket(endpoint: &Endpoint, path: &Path) -> Result<(), BindError> {
+    let failed = |source| BindError::Io { endpoint: endpoint.clone(), source };
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(failed(error)),
+        // dockerd creates an empty directory if a container mounts the socket before it exists.
+        Ok(meta) if meta.is_dir() && fs::remove_dir(path).is_ok() => return Ok(()),
+        Ok(meta) if !meta.file_type().is_socket() => {
+            return Err(BindError::NotSocket(path.to_owned()));
+        }
+        Ok(_) => {}
+    }
+    match tokio::net::UnixStream::connect(path).await {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path).map_err(failed),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(_) => Err(BindError::InUse(endpoint.clone())),
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// Binds a temporary path and renames it, so that the socket never appears with the wrong mode or group.
+fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
+    let directory = path.parent().ok_or_else(|| io::Error::other("the socket path has no parent directory"))?;
+    fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
+    let mut name = path.file_name().ok_or_else(|| io::Error::other("the socket path has no file name"))?.to_owned();
+    name.push(".new");
+    let temp_path = directory.join(name);
+    match fs::remove_file(&temp_path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let listener = UnixListener::bind(&temp_path)?;
+    let placed = set_access(&temp_path).and_then(|()| fs::rename(&temp_path, path)).and_then(|()| fs::symlink_metadata(path));
+    match placed {
+        Ok(meta) => Ok((listener, SocketFile { path: path.to_owned(), id: (meta.dev(), meta.ino()) })),
+        Err(error) => {
+            drop(fs::remove_file(&temp_path));
+            Err(error)
+        }
+    }
+}
+
+fn set_access(path: &Path) -> io::Result<()> {
+    if let Some(group) = Group::from_name(GROUP)?
+        && Uid::effective().is_root()
+    {
+        nix::unistd::chown(path, None, Some(Gid::from_raw(group.gid.as_raw())))?;
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_active_socket_is_kept_and_a_stale_one_is_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let endpoint = Endpoint::Unix(dir.path().join("run/a.sock"));
+        let Endpoint::Unix(path) = &endpoint else { unreachable!() };
+        let first = Listener::bind(&endpoint, None).await.expect("binds");
+        assert_eq!(fs::metadata(path).expect("is there").permissions().mode() & 0o777, SOCKET_MODE);
+        assert!(matches!(Listener::bind(&endpoint, None).await, Err(BindError::InUse(_))));
+        drop(first);
+        assert!(!path.exists());
+
+        drop(std::os::unix::net::UnixListener::bind(path).expect("binds"));
+        assert!(path.exists());
+        let second = Listener::bind(&endpoint, None).await.expect("replaces the stale one");
+        fs::remove_file(path).expect("removes");
+        fs::write(path, "x").expect("writes");
+        drop(second);
+        assert!(path.exists());
+        assert!(matches!(Listener::bind(&endpoint, None).await, Err(BindError::NotSocket(_))));
+    }
+}
