@@ -25,6 +25,7 @@ use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use swarm_engine_api::Query;
 use swarm_protocol::{
     images::{ImageName, SearchKind},
     node_stream::{AccessRecord, NodeSummary},
@@ -177,7 +178,7 @@ impl ClusterSocket<'_> {
             let record = AccessRecord { node: node.id, container_id: String::new(), container_name: String::new(), attributes };
             self.nodes.client.call_manager::<()>(paths::INTERNAL_ACCESS_RECORD, &record).await?;
         }
-        let limit = if is_set(target, "size") || method != Method::GET || request == MergedRequest::DiskUsage {
+        let limit = if Query::parse(&target.query).lenient_flag("size") || method != Method::GET || request == MergedRequest::DiskUsage {
             DISK_TIMEOUT
         } else {
             NODE_TIMEOUT
@@ -217,8 +218,4 @@ fn reject_relative_filters(target: &Target) -> Result<(), ApiError> {
     ["before", "since"].into_iter().find(|key| !filters.words(key).is_empty()).map_or(Ok(()), |key| {
         Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, format!("the filter {key} is not supported on the cluster socket; use --last")))
     })
-}
-
-pub(super) fn is_set(target: &Target, flag: &str) -> bool {
-    parameter(target, flag).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }

@@ -4,7 +4,6 @@ use super::{
     ClusterSocket,
     container_needs::HostObject,
     merge::set_entry,
-    merged_requests::is_set,
     survey::{ClusterSurvey, NodeSurvey, SurveyRequest},
     volume_placeholder::{LABEL_REQUEST, placeholder_name, show_as_requested},
 };
@@ -21,6 +20,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
+use swarm_engine_api::Query;
 use swarm_protocol::node_stream::{ContainerLocation, NodeSummary};
 
 impl ClusterSocket<'_> {
@@ -56,7 +56,7 @@ impl ClusterSocket<'_> {
                 let message = format!("node {} does not respond, and may have volume {name}", silent[0].hostname);
                 Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
             }
-            [] if is_set(target, "force") => Ok(reply::status(StatusCode::NO_CONTENT)),
+            [] if Query::parse(&target.query).lenient_flag("force") => Ok(reply::status(StatusCode::NO_CONTENT)),
             [] => Err(ApiError::new(StatusCode::NOT_FOUND, format!("get {name}: no such volume"))),
             [(node, stored)] => {
                 let location = ContainerLocation { node: node.id, container_id: String::new(), container_name: String::new(), task: None };

@@ -10,6 +10,7 @@ use crate::gateway::http::{
 use crate::membership::ManagerView;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
+use swarm_engine_api::Query;
 use swarm_protocol::{CLUSTER_PORT, UnlockRequest};
 use swarm_types::{InitRequest, backup::BackupHeader};
 
@@ -50,7 +51,7 @@ impl HostApi {
     }
 
     pub(crate) async fn leave(&self, query: &str) -> Result<Response<Body>, ApiError> {
-        self.membership.leave(is_set(query, "force")).await?;
+        self.membership.leave(Query::parse(query).lenient_flag("force")).await?;
         Ok(reply::ok())
     }
 
@@ -64,27 +65,6 @@ impl HostApi {
                 Ok(reply::ok())
             }
             ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
-        }
-    }
-}
-
-/// Reads a boolean query parameter by Docker's rules.
-fn is_set(query: &str, key: &str) -> bool {
-    let value = query_pairs(query).into_iter().find(|(name, _)| name == key).map(|(_, value)| value.trim().to_ascii_lowercase());
-    value.is_some_and(|value| !matches!(value.as_str(), "" | "0" | "no" | "false" | "none"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_set;
-
-    #[test]
-    fn boolean_parameters_follow_docker() {
-        for set in ["?force=1", "?force=true", "?a=b&force=xx", "?force=TRUE", "?%66orce=%31"] {
-            assert!(is_set(set, "force"), "{set}");
-        }
-        for unset in ["", "?", "?force", "?force=", "?force=0", "?force=False", "?force=no", "?force=none", "?force=%30", "?forced=1"] {
-            assert!(!is_set(unset, "force"), "{unset}");
         }
     }
 }
