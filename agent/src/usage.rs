@@ -66,7 +66,8 @@ impl UsageReader {
 
     fn read_v2(&self, cgroup: &str) -> Result<ContainerUsage, ReadError> {
         let read = |file: &str| read_if_present(format!("{}/sys/fs/cgroup{cgroup}/{file}", self.root));
-        let (cpu, io) = (read("cpu.stat")?, read("io.stat")?);
+        let cpu = read("cpu.stat")?;
+        let io = read("io.stat")?;
         let sum_io = |key: &str| sum(&io, io.split_ascii_whitespace().filter_map(|field| field.strip_prefix(key)));
         Ok(ContainerUsage {
             cpu_seconds: find_value(&cpu, "usage_usec ").map(|micros| micros / 1e6),
@@ -84,7 +85,8 @@ impl UsageReader {
         // Controllers that share a hierarchy have a symbolic link each.
         let read =
             |controller: &str, file: &str| read_if_present(format!("{}/sys/fs/cgroup/{controller}{cgroup}/{controller}.{file}", self.root));
-        let (memory, io) = (read("memory", "stat")?, read("blkio", "throttle.io_service_bytes_recursive")?);
+        let memory = read("memory", "stat")?;
+        let io = read("blkio", "throttle.io_service_bytes_recursive")?;
         let sum_io = |key: &str| sum(&io, io.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix(key)));
         Ok(ContainerUsage {
             cpu_seconds: parse_value(&read("cpuacct", "usage")?).map(|nanos| nanos / 1e9),

@@ -89,7 +89,8 @@ fn format_line(finding: &Finding) -> String {
         None => "cluster",
     };
     let advice = if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
-    let (severity, message) = (finding.severity.as_str().to_uppercase(), reword_error(finding.message.trim_end_matches('.')));
+    let severity = finding.severity.as_str().to_uppercase();
+    let message = reword_error(finding.message.trim_end_matches('.'));
     // Errors of other programs may span several lines.
     format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")
 }

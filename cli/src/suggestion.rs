@@ -18,7 +18,8 @@ pub(crate) fn did_you_mean<'a>(prefix: &str, typed: &str, candidates: impl IntoI
 
 /// Returns `None` if the words are not similar.
 fn distance(typed: &str, candidate: &str) -> Option<usize> {
-    let (typed, candidate) = (typed.to_lowercase(), candidate.to_lowercase());
+    let typed = typed.to_lowercase();
+    let candidate = candidate.to_lowercase();
     let typos = strsim::osa_distance(&typed, &candidate);
     let is_swapped_pair = typos == 1 && typed.chars().rev().eq(candidate.chars());
     let is_misspelled = typos * CHARACTERS_PER_TYPO <= typed.len().max(candidate.len()) || is_swapped_pair;

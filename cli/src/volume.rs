@@ -117,7 +117,8 @@ async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if args.names.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
-    let (labels, options) = (split_pairs(&args.label), split_pairs(&args.opt));
+    let labels = split_pairs(&args.label);
+    let options = split_pairs(&args.opt);
     let request = serde_json::json!({"Name": args.names.first(), "Driver": args.driver, "Labels": labels, "DriverOpts": options});
     let volume: Volume = cli.api.post("/volumes/create", &request).await?;
     print_line(&volume.name)

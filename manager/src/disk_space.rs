@@ -119,7 +119,8 @@ impl DiskSpace {
             return Ok(());
         }
         let unit = disk.fragment_size();
-        let (free, total) = (disk.blocks_available() * unit, disk.blocks() * unit);
+        let free = disk.blocks_available() * unit;
+        let total = disk.blocks() * unit;
         let snapshot = if write_class == WriteClass::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
         let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4 * write_class.reserved_quarters() + snapshot;
         if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
@@ -227,10 +228,12 @@ mod tests {
 
     #[test]
     fn batches_are_classified_as_addition_maintenance_or_removal() {
-        let (id, now) = (ConfigId::from_random([1; 16]), Timestamp::from_nanos(1));
+        let id = ConfigId::from_random([1; 16]);
+        let now = Timestamp::from_nanos(1);
         let config = Config { id, version: Version::default(), created_at: now, updated_at: now, spec: PayloadSpec::default() };
         let node = ca::first_node(NodeId::from_random([1; 16]), 1, "", Availability::Active, now);
-        let (config, node) = (Object::Config(Arc::new(config)), Object::Node(Arc::new(node)));
+        let config = Object::Config(Arc::new(config));
+        let node = Object::Node(Arc::new(node));
         let write_class = |by, changes| WriteClass::of(&Batch { by, guards: vec![], changes });
         assert_eq!(write_class(Actor::Operator, vec![Change::create(config.clone())]), WriteClass::Addition);
         assert_eq!(write_class(Actor::Operator, vec![Change::delete(&config)]), WriteClass::Removal);

@@ -25,7 +25,8 @@ const ROUNDS_WITHOUT_PAUSE: u64 = 5;
 const ROUNDS_PER_REMINDER: u64 = 5;
 
 pub(crate) async fn run(store: Store, identity: Arc<LiveIdentity>, addresses_rx: watch::Receiver<ManagerAddresses>) {
-    let (mut addr, mut round) = (String::new(), 0);
+    let mut addr = String::new();
+    let mut round = 0;
     let mut initial_nodes = BTreeSet::new();
     loop {
         if addr != addresses_rx.borrow().advertise {

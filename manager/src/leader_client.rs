@@ -113,7 +113,8 @@ impl LeaderClient {
         let has_leader = *self.store.leadership().borrow() != Leadership::None;
         let (local, others): (Vec<_>, Vec<_>) = voters.into_iter().partition(|p| p.node_id == self.node_id);
         let mut responses: FuturesUnordered<_> = others.into_iter().map(|p| self.query_has_leader(p.addr)).collect();
-        let (mut response_count, mut is_leader_known) = (local.len(), has_leader);
+        let mut response_count = local.len();
+        let mut is_leader_known = has_leader;
         while response_count < quorum && !is_leader_known {
             match responses.next().await {
                 Some(Some(has_leader)) => (response_count, is_leader_known) = (response_count + 1, has_leader),
@@ -324,7 +325,8 @@ mod tests {
         let node = RaftNode::open(dir.path(), &keys, 1, Arc::clone(&peers), &Tuning::default()).await.expect("opens");
         let (store, log, leadership) = LocalLog::store(swarm_state::State::default());
         let manager = |n: u8| {
-            let (node_id, addr) = (NodeId::from_random([n; 16]), format!("{n}:2377"));
+            let node_id = NodeId::from_random([n; 16]);
+            let addr = format!("{n}:2377");
             Peer { node_id, raft_id: u64::from(n), addr, voter: n < 6, leader: false, reachable: None }
         };
         // The sixth manager is a learner.

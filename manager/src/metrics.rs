@@ -72,10 +72,15 @@ impl MetricSources {
             let labels = [("stack", stack), ("service", &spec.name)].into_iter().chain(reason.map(|reason| ("reason", reason)));
             LabelSet::new(&labels.collect::<Vec<_>>())
         };
-        let (now, restarts) = (crate::now(), self.planner.restarts.borrow().clone());
-        let (mut desired, mut running, mut restarted, mut waiting) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let now = crate::now();
+        let restarts = self.planner.restarts.borrow().clone();
+        let mut desired = Vec::new();
+        let mut running = Vec::new();
+        let mut restarted = Vec::new();
+        let mut waiting = Vec::new();
         for service in state.services() {
-            let (of_service, status) = (labels(service, None), service_status(state, service));
+            let of_service = labels(service, None);
+            let status = service_status(state, service);
             // A finished job desires no task.
             if service.job.is_none() {
                 desired.push((of_service.clone(), status.desired_tasks));
@@ -96,7 +101,8 @@ impl MetricSources {
 }
 
 fn add_cluster(out: &mut Exposition, store: &Store) {
-    let (state, peers) = (store.state(), store.peers());
+    let state = store.state();
+    let peers = store.peers();
     let voters = peers.iter().filter(|peer| peer.voter);
     out.add_gauge("raft_voters", "Managers that vote", voters.clone().count());
     out.add_gauge("raft_reachable_voters", "Voters that the leader reaches", voters.filter(|peer| peer.reachable != Some(false)).count());

@@ -100,7 +100,8 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
         if state.cluster().is_some_and(|cluster| cluster.superseded_by.is_some()) {
             return std::future::pending().await;
         }
-        let (now, started_at) = (Timestamp::from_system(SystemTime::now()), Instant::now());
+        let now = Timestamp::from_system(SystemTime::now());
+        let started_at = Instant::now();
         let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, started_at));
         let step = now.since(last_now).saturating_sub(started_at - last_started_at);
         if step > CLOCK_STEP_MIN {

@@ -193,7 +193,8 @@ impl Publisher {
     #[must_use]
     pub fn new(state: State) -> Self {
         let cluster = watch::Sender::new(state.cluster().cloned());
-        let (events, non_payload_events) = (broadcast::Sender::new(EVENTS_QUEUED_MAX), broadcast::Sender::new(EVENTS_QUEUED_MAX));
+        let events = broadcast::Sender::new(EVENTS_QUEUED_MAX);
+        let non_payload_events = broadcast::Sender::new(EVENTS_QUEUED_MAX);
         Self { state: watch::Sender::new(state), cluster, events, non_payload_events }
     }
 
@@ -250,7 +251,8 @@ pub struct Store {
 impl Store {
     #[must_use]
     pub fn new(publisher: &Publisher, leadership: watch::Receiver<Leadership>, log: Arc<dyn Log>) -> Self {
-        let (state, cluster) = (publisher.state.subscribe(), publisher.cluster.subscribe());
+        let state = publisher.state.subscribe();
+        let cluster = publisher.cluster.subscribe();
         Self {
             state,
             cluster,
@@ -486,7 +488,8 @@ mod tests {
 
     fn config(n: u8, bytes: usize) -> Change {
         let spec = PayloadSpec { name: n.to_string(), data: vec![n; bytes].into(), ..PayloadSpec::default() };
-        let (id, at) = (ConfigId::from_random([n; 16]), Timestamp::default());
+        let id = ConfigId::from_random([n; 16]);
+        let at = Timestamp::default();
         Change::create(Object::Config(Arc::new(Config { id, version: Version::default(), created_at: at, updated_at: at, spec })))
     }
 

@@ -81,7 +81,8 @@ fn run_in_this_process(scenarios: &[Scenario], name: &str, filter: &str) -> Exit
 
 fn run_all(selected: &[&Scenario], options: &Options) -> Vec<CheckResult> {
     let queue: VecDeque<_> = (0..options.repeat).flat_map(|_| selected.iter().copied()).collect();
-    let (queue, finished) = (Mutex::new(queue), Mutex::new(Vec::new()));
+    let queue = Mutex::new(queue);
+    let finished = Mutex::new(Vec::new());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
     thread::scope(|scope| {
         for _ in 0..options.jobs.max(1) {

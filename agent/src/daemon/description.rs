@@ -42,7 +42,8 @@ impl DescriptionLoop {
         let mut is_failing = false;
         let mut has_reconnected = false;
         loop {
-            let (executor, force) = (Arc::clone(&self.executor), std::mem::take(&mut has_reconnected) || is_failing);
+            let executor = Arc::clone(&self.executor);
+            let force = std::mem::take(&mut has_reconnected) || is_failing;
             let mut described = std::pin::pin!(async move {
                 let description = executor.describe().await?;
                 executor.check_network_driver(force).await.map(|()| description)

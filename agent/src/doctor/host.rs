@@ -204,7 +204,8 @@ pub(super) fn check_data_path_address(address: IpAddr, mtu: Option<u32>) -> Vec<
     let Some(mtu) = mtu else {
         return vec![Finding::error("address", format!("no interface has the data path address {address}"), ADVICE)];
     };
-    let (of_address, of_mtu) = (format!("the data path address is {address}"), format!("the interface of {address} has an MTU of {mtu}"));
+    let of_address = format!("the data path address is {address}");
+    let of_mtu = format!("the interface of {address} has an MTU of {mtu}");
     vec![
         if address.is_loopback() { Finding::warning("address", of_address, ADVICE) } else { Finding::ok("address", of_address) },
         if mtu < MTU_LOW {

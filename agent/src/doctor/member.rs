@@ -186,7 +186,8 @@ impl NetworkInspector for MemberChecks {
             if request.run_checks {
                 return NodeDiagnosis { findings: self.check_node().await, ..NodeDiagnosis::default() };
             }
-            let (mut diagnosis, view) = (self.networks.diagnose(request.network).await, self.view());
+            let mut diagnosis = self.networks.diagnose(request.network).await;
+            let view = self.view();
             for network in diagnosis.networks.iter_mut().filter(|network| network.error.is_empty()) {
                 network.error = network.id.and_then(|id| self.path_problem(Transport::of(view.tables.get(&id)?))).unwrap_or_default();
             }
@@ -195,7 +196,8 @@ impl NetworkInspector for MemberChecks {
     }
 
     fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
-        let (mut status, mut failed_paths) = (self.networks.status(), self.failed_paths.subscribe());
+        let mut status = self.networks.status();
+        let mut failed_paths = self.failed_paths.subscribe();
         Box::pin(async move {
             loop {
                 let mut problems = self.path_problems();

@@ -89,7 +89,8 @@ mod tests {
     impl Simulation {
         /// `replies` takes the number of the round and the number of the peer.
         fn run(&mut self, peers: u16, rounds: usize, is_connected: bool, replies: impl Fn(usize, u16) -> bool) {
-            let (node, address) = (NodeId::from_random([1; 16]), |port: u16| ([192, 0, 2, 1], port).into());
+            let node = NodeId::from_random([1; 16]);
+            let address = |port: u16| ([192, 0, 2, 1], port).into();
             let path = |peer| PeerPath { transport: Transport::Vxlan, node, local: address(0), remote: address(peer), is_used: true };
             let paths: Vec<_> = (0..peers).map(path).collect();
             for round in 0..rounds {

@@ -83,7 +83,8 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
         let sharing: BTreeSet<_> = endpoints.map(|endpoint| endpoint.node).collect();
         let peers = view.nodes.values().filter(|peer| peer.vtep != own.vtep && peer.vtep.is_ipv4() == own.vtep.is_ipv4());
         paths.extend(peers.filter_map(|peer| {
-            let (local, remote) = (transport.endpoint(view, own)?, transport.endpoint(view, peer)?);
+            let local = transport.endpoint(view, own)?;
+            let remote = transport.endpoint(view, peer)?;
             Some(PeerPath { transport, node: peer.node, local, remote, is_used: has_ingress || sharing.contains(&peer.node) })
         }));
     }

@@ -58,13 +58,15 @@ pub fn task_files(
 fn references<'a>(spec: &'a ContainerSpec, received: &'a PayloadCache) -> Result<Vec<Reference<'a>>, FilesError> {
     let mut found = Vec::with_capacity(spec.secrets.len() + spec.configs.len());
     for secret in &spec.secrets {
-        let (kind, name) = ("secret", secret.secret_name.as_str());
+        let kind = "secret";
+        let name = secret.secret_name.as_str();
         let stored = SecretId::parse(&secret.secret_id).ok().and_then(|id| received.secrets.get(&id));
         let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
         found.push(Reference { kind, name, file: secret.file.as_ref(), spec: &stored.spec });
     }
     for config in &spec.configs {
-        let (kind, name) = ("config", config.config_name.as_str());
+        let kind = "config";
+        let name = config.config_name.as_str();
         let stored = ConfigId::parse(&config.config_id).ok().and_then(|id| received.configs.get(&id));
         let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
         found.push(Reference { kind, name, file: config.file.as_ref(), spec: &stored.spec });

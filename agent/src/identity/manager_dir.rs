@@ -55,7 +55,8 @@ impl ManagerDir {
             return Ok(());
         }
         let unfinished = staged.with_extension("new");
-        let (certificates, copies) = (CertStore::new(&self.state_dir), CertStore::new(&unfinished));
+        let certificates = CertStore::new(&self.state_dir);
+        let copies = CertStore::new(&unfinished);
         fs::create_dir_all(copies.dir())?;
         for entry in ignore_not_found(fs::read_dir(certificates.dir()))?.into_iter().flatten() {
             let entry = entry?;

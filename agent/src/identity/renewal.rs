@@ -347,7 +347,8 @@ impl Renewal {
     /// Uses the private socket, which needs no valid certificate.
     async fn renew_locally(&self, csr: &str) -> Result<RenewResponse, RenewError> {
         let failed = |error: &(dyn std::error::Error + 'static)| RenewError::LocalManager(crate::chain(error));
-        let (endpoint, body) = (Endpoint::Unix(self.local_manager_socket.clone()), serde_json::json!(RenewRequest { csr: csr.to_owned() }));
+        let endpoint = Endpoint::Unix(self.local_manager_socket.clone());
+        let body = serde_json::json!(RenewRequest { csr: csr.to_owned() });
         let response = backend::post_json(&endpoint, paths::INTERNAL_RENEW, &body, LOCAL_MANAGER_TIMEOUT, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| failed(&error))?;
         if !response.status.is_success() {
@@ -362,7 +363,8 @@ impl Renewal {
         let roots = RootBundle::from_pem(&renewed.root_ca).map_err(|e| unusable(e.to_string()))?;
         let credentials = Credentials::new(&renewed.certificate, key.clone()).map_err(|e| unusable(e.to_string()))?;
         roots.check_chain(credentials.chain(), SystemTime::now()).map_err(|e| unusable(e.to_string()))?;
-        let (old, new) = (self.identity.current(), credentials.identity().clone());
+        let old = self.identity.current();
+        let new = credentials.identity().clone();
         if old.identity().node_id != new.node_id || old.identity().cluster_id != new.cluster_id {
             return Err(unusable("it is for another node".to_owned()));
         }
@@ -407,7 +409,8 @@ mod tests {
     #[test]
     fn the_renewal_time_follows_the_wall_clock() {
         let day = Duration::from_secs(24 * 3600);
-        let (issued, at) = (SystemTime::UNIX_EPOCH + 20_000 * day, Instant::now());
+        let issued = SystemTime::UNIX_EPOCH + 20_000 * day;
+        let at = Instant::now();
         let due = |wall: SystemTime| stored_certificate_due(&certificate(issued), ClockReading { wall, at }, 0.0) - at;
         assert_eq!(due(issued + 100 * day), Duration::ZERO, "ahead");
         assert_eq!(due(issued + 10 * day), 35 * day, "right again");
@@ -420,7 +423,9 @@ mod tests {
 
     #[test]
     fn a_jump_of_the_wall_clock_is_detected() {
-        let (wall, at, minute) = (SystemTime::UNIX_EPOCH, Instant::now(), Duration::from_secs(60));
+        let wall = SystemTime::UNIX_EPOCH;
+        let at = Instant::now();
+        let minute = Duration::from_secs(60);
         let before = ClockReading { wall, at };
         let was_set = |wall| before.was_set_before(ClockReading { wall, at: at + 10 * minute });
         assert!(!was_set(wall + 10 * minute) && !was_set(wall + 10 * minute + minute / 2));

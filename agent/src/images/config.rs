@@ -38,8 +38,8 @@ impl ImageConfig {
     pub(super) fn copy(&self) -> Result<ImageCopy, ImageError> {
         let config: Value = serde_json::from_str(&self.text)?;
         let text = |key: &str| config[key].as_str().unwrap_or_default().to_owned();
-        let (platform, created_at) =
-            (Platform { architecture: text("architecture"), os: text("os") }, Timestamp::parse(&text("created")).unwrap_or_default());
+        let platform = Platform { architecture: text("architecture"), os: text("os") };
+        let created_at = Timestamp::parse(&text("created")).unwrap_or_default();
         Ok(ImageCopy { platform, has_name: false, is_in_registry: false, created_at, tagged_at: created_at })
     }
 

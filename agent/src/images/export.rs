@@ -32,13 +32,15 @@ struct ManifestEntry {
 impl ImageExport {
     /// Blocks.
     pub(super) fn read(archive: impl Read, spool_dir: &Path) -> io::Result<Self> {
-        let (mut texts, mut layers) = (HashMap::new(), HashMap::new());
+        let mut texts = HashMap::new();
+        let mut layers = HashMap::new();
         for entry in tar::Archive::new(archive).entries()? {
             let entry = entry?;
             if !entry.header().entry_type().is_file() {
                 continue;
             }
-            let (path, mut content) = (entry.path()?.into_owned(), Vec::new());
+            let path = entry.path()?.into_owned();
+            let mut content = Vec::new();
             let mut rest = BufReader::new(entry);
             (&mut rest).take(JSON_BYTES_MAX).read_to_end(&mut content)?;
             if serde_json::from_slice::<serde::de::IgnoredAny>(&content).is_ok() {

@@ -91,7 +91,8 @@ impl Images {
     /// Describes the transfer of the image for a task's status.
     pub(crate) fn progress(&self, name: &ImageName) -> Option<String> {
         let transfer = self.incoming.0.lock().expect("the lock is not poisoned").get(name)?.upgrade()?;
-        let (state, image) = (transfer.state(), name.repository());
+        let state = transfer.state();
+        let image = name.repository();
         if let Some(puller) = &state.puller {
             return Some(format!("waiting for {puller} to pull {image}"));
         }
@@ -142,7 +143,8 @@ impl Images {
         let pinned = config.pinned_name(name);
         let present = self.keep_if_present(&pinned, request.kind).await?;
         if present.is_none() {
-            let (is_containerd, present) = (self.engine.store().await?.is_containerd, self.engine.inspect_all().await?);
+            let is_containerd = self.engine.store().await?.is_containerd;
+            let present = self.engine.inspect_all().await?;
             let missing = missing_layers(&config, &present, is_containerd);
             self.receive_layers(request, &sources, &missing, &present, transfer).await?;
             if let Err(error) = self.load(&config, name, transfer).await {
@@ -208,11 +210,16 @@ impl Images {
         first: usize,
         attempt: impl Fn(ImageSource, bool) -> F,
     ) -> Result<T, ImageError> {
-        let (name, mut rejected) = (&request.name, BTreeSet::new());
-        let (deadline, mut index, mut failures, mut was_damaged) = (Instant::now() + WAIT_MAX, first, 0, false);
+        let name = &request.name;
+        let mut rejected = BTreeSet::new();
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut index = first;
+        let mut failures = 0;
+        let mut was_damaged = false;
         loop {
             let source = sources[index % sources.len()].clone();
-            let (node, hostname) = (source.node, source.hostname.clone());
+            let node = source.node;
+            let hostname = source.hostname.clone();
             let error = match attempt(source, was_damaged).await {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
@@ -257,7 +264,8 @@ impl Images {
             self.managers()?.fetch(source.node, request, ImagePart::Layer { diff_id: layer.diff_id.clone(), forces_export }).await?;
         let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let content = SyncIoBridge::new(StreamReader::new(ReceiverStream::new(chunks_rx).map(io::Result::Ok)));
-        let (spool_dir, mut received) = (self.spool_dir.clone(), 0);
+        let spool_dir = self.spool_dir.clone();
+        let mut received = 0;
         let file = blocking(move || LayerFile::create(&spool_dir, content));
         while let Some(chunk) = reader.next().await? {
             received += chunk.len() as u64;
@@ -279,7 +287,9 @@ impl Images {
     /// Loads under a temporary tag, because the containerd store tags an image even if it cannot unpack it.
     async fn load(&self, config: &ImageConfig, name: &ImageName, transfer: &Transfer) -> Result<(), ImageError> {
         let temporary = format!("{}:loading-{}", name.repository(), hex_of(&config.digest));
-        let (files, archived, reference) = (transfer.state().files.values().cloned().collect(), config.clone(), temporary.clone());
+        let files = transfer.state().files.values().cloned().collect();
+        let archived = config.clone();
+        let reference = temporary.clone();
         let (archive_tx, archive_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let written = write_chunks(archive_tx, move |output| write_archive(output, &archived, &reference, files));
         let (loaded, written) = tokio::join!(self.engine.load(archive_rx), written);

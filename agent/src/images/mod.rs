@@ -60,8 +60,8 @@ impl Drop for MembershipGuard {
 
 impl Images {
     pub(crate) fn new(engine: Endpoint, state_dir: PathBuf) -> Self {
-        let (tag_times, (managers, outgoing, incoming)) =
-            (Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json"))), Default::default());
+        let tag_times = Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json")));
+        let (managers, outgoing, incoming) = Default::default();
         Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times }
     }
 
@@ -123,7 +123,8 @@ impl Images {
 
     /// Ignores the agent's copy of a tag.
     pub(crate) async fn locate_here(&self, name: &ImageName) -> Result<Option<ImageSource>, ImageError> {
-        let (node, query) = (self.managers()?.node_id(), ImageQuery { name: name.clone(), accepts_registry_digest: true });
+        let node = self.managers()?.node_id();
+        let query = ImageQuery { name: name.clone(), accepts_registry_digest: true };
         let copy = self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
         Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy, is_trusted: true }))
     }

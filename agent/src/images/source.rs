@@ -192,7 +192,8 @@ impl Images {
         id: &str,
         read: impl FnOnce(StoredImage) -> io::Result<T> + Send + 'static,
     ) -> Result<Option<T>, ImageError> {
-        let (store, id) = (self.engine.store().await?, id.to_owned());
+        let store = self.engine.store().await?;
+        let id = id.to_owned();
         let Some(root) = store.root.filter(|_| !store.is_containerd && store.driver == "overlay2") else { return Ok(None) };
         let result = blocking(move || read(StoredImage::open(&root, &id)?)).await;
         Ok(result.inspect_err(|error| tracing::info!(%error, "could not read an image from the engine's files; saving it instead")).ok())
@@ -209,7 +210,8 @@ impl Images {
         };
         let export = cell.get_or_try_init(|| async {
             let archive = StreamReader::new(self.engine.save(id).await?.into_data_stream().map_err(io::Error::other));
-            let (archive, spool_dir) = (SyncIoBridge::new(archive), self.spool_dir.clone());
+            let archive = SyncIoBridge::new(archive);
+            let spool_dir = self.spool_dir.clone();
             Ok::<_, ImageError>(Arc::new(blocking(move || ImageExport::read(archive, &spool_dir)).await?))
         });
         let export = Arc::clone(export.await?);

@@ -28,8 +28,10 @@ pub(super) struct LayerFile {
 impl LayerFile {
     /// Stores `content` in `dir`, and computes its digest. Blocks.
     pub(super) fn create(dir: &Path, mut content: impl Read) -> io::Result<Self> {
-        let (mut file, mut hasher, mut size, mut chunk) =
-            (tempfile::tempfile_in(dir)?, Context::new(&SHA256), 0, Vec::with_capacity(CHUNK_BYTES));
+        let mut file = tempfile::tempfile_in(dir)?;
+        let mut hasher = Context::new(&SHA256);
+        let mut size = 0;
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         while (&mut content).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
             if DiskUsage::of(dir)?.available_bytes < FREE_BYTES_MIN {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{} has no space for the image's layers", dir.display())));
@@ -58,7 +60,8 @@ pub(super) struct DiskUsage {
 impl DiskUsage {
     pub(super) fn of(path: &Path) -> io::Result<Self> {
         let disk = nix::sys::statvfs::statvfs(path)?;
-        let (used, available) = (disk.blocks().saturating_sub(disk.blocks_free()), disk.blocks_available());
+        let used = disk.blocks().saturating_sub(disk.blocks_free());
+        let available = disk.blocks_available();
         Ok(Self {
             available_bytes: available.saturating_mul(disk.fragment_size()),
             percent: (100 * used).div_ceil((used + available).max(1)),

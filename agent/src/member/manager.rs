@@ -125,7 +125,8 @@ mod tests {
     fn a_worker_drops_a_stale_data_path_address() {
         let here: IpAddr = "10.0.0.7".parse().expect("an address");
         let eth0 = |address: IpAddr| {
-            let (name, addresses) = ("eth0".to_owned(), vec![address]);
+            let name = "eth0".to_owned();
+            let addresses = vec![address];
             [Interface { name, addresses, is_up: true, is_loopback: false, kind: None }]
         };
         let joined = record("0.0.0.0:2377", "10.0.0.7:2377");

@@ -286,7 +286,9 @@ impl DataplaneLoop {
         self.status.send_modify(|status| status.is_clear = false);
         let generation = member.generation;
         let target = (member.node, member.view.clone());
-        let (dns, tunnel, watch) = (Arc::clone(&self.dns), self.tunnel.clone(), Arc::clone(&self.watch));
+        let dns = Arc::clone(&self.dns);
+        let tunnel = self.tunnel.clone();
+        let watch = Arc::clone(&self.watch);
         let result = self.blocking(move |dataplane| {
             let result = pass(dataplane, scope, &dns, &tunnel, &member);
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
@@ -386,9 +388,11 @@ impl DataplaneLoop {
         };
         let routes =
             container_routes(network, spec.address, spec.ipv6).map_err(|address| format!("address {address} is outside network {id}"))?;
-        let (mtu, addresses) = (network.mtu, routes.addresses(spec.address, spec.ipv6));
+        let mtu = network.mtu;
+        let addresses = routes.addresses(spec.address, spec.ipv6);
         let (internal, ingress) = self.network_flags(spec.network);
-        let (endpoint, mac) = (spec.endpoint.clone(), spec.mac);
+        let endpoint = spec.endpoint.clone();
+        let mac = spec.mac;
         let created = self.blocking(move |dataplane| dataplane.create_link(&id, addresses, &endpoint, Some(mac), mtu)).await;
         self.after_own_change();
         let link = created.map_err(|error| chain(&error))?;

@@ -89,9 +89,11 @@ impl DnsService {
     /// Compares the served names of a network with the desired ones.
     pub(super) fn compare(&self, table: &NetworkTable) -> EntryDiff {
         let id = table.network.id.to_string();
-        let (desired, tables) = (zone(table), self.server.tables());
+        let desired = zone(table);
+        let tables = self.server.tables();
         let known = |zone: &Zone| -> BTreeSet<String> { zone.names().map(|(name, addresses)| format!("{name} {addresses:?}")).collect() };
-        let (desired, actual) = (known(&desired), tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default());
+        let desired = known(&desired);
+        let actual = tables.zones.get(&id).map(|zone| known(zone)).unwrap_or_default();
         let mut compared = EntryDiff {
             desired: desired.len(),
             actual: actual.len(),

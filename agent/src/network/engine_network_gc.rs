@@ -131,7 +131,8 @@ impl EngineNetworkGc {
         let observed = self.engine.observe().await?;
         self.restore_networks(&observed);
         self.remove_stale_endpoints(known, &observed.endpoints).await;
-        let (mut is_settled, mut remaining) = (true, observed.networks.len());
+        let mut is_settled = true;
+        let mut remaining = observed.networks.len();
         for engine_network in observed.networks {
             // Evaluated on each call, because a new task may need the network while others are being removed.
             let is_needed = || match needed_networks(&self.config.borrow()) {
@@ -262,7 +263,8 @@ mod tests {
             }
         });
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
-        let (link, known) = (watch::Sender::default(), watch::Sender::default());
+        let link = watch::Sender::default();
+        let known = watch::Sender::default();
         let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), known.subscribe(), NameServers::default());
         let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
         let driver = Driver::new(state, requests, attachments, redirects);

@@ -128,8 +128,11 @@ impl NetworkLoops {
     /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
     pub async fn run(self, socket: Option<UnixListener>, containers: Arc<dyn StandaloneContainers>) {
         let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
-        let (dataplane_loop, driver, gc) = (self.dataplane_loop.run(), self.driver.serve(self.socket, socket), self.gc.run());
-        let (names, redirects) = (dns::publish_changes(self.dns, self.config), self.redirects.run());
+        let dataplane_loop = self.dataplane_loop.run();
+        let driver = self.driver.serve(self.socket, socket);
+        let gc = self.gc.run();
+        let names = dns::publish_changes(self.dns, self.config);
+        let redirects = self.redirects.run();
         tokio::join!(dataplane_loop, driver, gc, names, redirects, self.attachments.run(&*containers), recovery);
     }
 }
@@ -256,7 +259,8 @@ impl Networks {
     /// Waits until the networks are removed from the kernel and, if it is reachable, from dockerd. After a timeout the loops keep retrying,
     /// and so does the next agent with this state directory. Returns whether all are removed.
     pub async fn wait_until_cleared(&self) -> bool {
-        let (mut status, mut cleanup) = (self.status.clone(), self.cleanup.clone());
+        let mut status = self.status.clone();
+        let mut cleanup = self.cleanup.clone();
         let cleared = async {
             let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
             kernel

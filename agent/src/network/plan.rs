@@ -102,7 +102,8 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
 }
 
 fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
-    let (one, count) = (others[0].vtep, others.len());
+    let one = others[0].vtep;
+    let count = others.len();
     if one == own {
         return format!("cluster networks cannot reach other agents on this host, at {own} ({count} nodes)");
     }

@@ -43,7 +43,8 @@ impl NodeLoop {
     pub(crate) async fn init(&mut self, request: InitRequest, backup: Option<Vec<u8>>, reply: oneshot::Sender<Result<NodeId, InitError>>) {
         match self.begin_init(request, backup).await {
             Ok(init) => {
-                let (node_id, until) = (init.node_id, init.deadline);
+                let node_id = init.node_id;
+                let until = init.deadline;
                 self.state = State::Initializing(Box::new(init));
                 self.pending = PendingRequest::Init { node_id, until, reply };
             }
@@ -80,7 +81,8 @@ impl NodeLoop {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(InitError::AlreadyInSwarm);
         }
-        let (default, interfaces) = (&self.host.config.default_advertise_addr, interfaces()?);
+        let default = &self.host.config.default_advertise_addr;
+        let interfaces = interfaces()?;
         let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let InitPlan { listen, advertise, request } = plan_init(request, default, &interfaces)?;
         let paths = &self.host.paths;
@@ -161,7 +163,8 @@ impl NodeLoop {
         if !matches!(self.state, State::Inactive { .. }) {
             return Err(JoinError::AlreadyInSwarm);
         }
-        let (default, interfaces) = (&self.host.config.default_advertise_addr, interfaces()?);
+        let default = &self.host.config.default_advertise_addr;
+        let interfaces = interfaces()?;
         let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let plan = JoinPlan { advertise_name, ..plan_join(&request, default, &interfaces)? };
         let paths = &self.host.paths;

@@ -91,7 +91,8 @@ mod tests {
     fn the_local_manager_is_first_and_the_previous_one_last() {
         let known = managers(&["a:1", "b:1", "c:1"]);
         let addrs = ["b:1".to_owned()];
-        let (local, none) = (LocalManager { node_id: node(1), addrs: &addrs }, LocalManager { node_id: node(9), addrs: &[] });
+        let local = LocalManager { node_id: node(1), addrs: &addrs };
+        let none = LocalManager { node_id: node(9), addrs: &[] };
         assert_eq!(dial_order(local, &known, None, |_| 0), ["b:1", "a:1", "c:1"]);
         assert_eq!(dial_order(local, &known, Some("b:1"), |n| n - 1), ["c:1", "a:1", "b:1"]);
         assert_eq!(dial_order(none, &known, Some("z:1"), |_| 0), ["a:1", "c:1", "b:1"]);

@@ -140,7 +140,8 @@ impl<T: TaskWorker> Session<T> {
         let mut previous: Option<String> = None;
         let mut rotation = FallbackRotation::default();
         let mut fallback = None;
-        let (mut hint_rx, mut hint) = (self.hint_rx.take(), None);
+        let mut hint_rx = self.hint_rx.take();
+        let mut hint = None;
         let first = rand::random_range(0..usize::MAX);
         loop {
             if candidates.is_empty() {
@@ -149,7 +150,8 @@ impl<T: TaskWorker> Session<T> {
                 candidates.extend(fallback.clone());
                 candidates.extend(hint.clone());
             }
-            let (mut is_fallback, mut is_local) = (false, false);
+            let mut is_fallback = false;
+            let mut is_local = false;
             let ended = if candidates.is_empty() {
                 SessionEnd::TryAnotherManager("no manager is known".to_owned())
             } else {
@@ -427,7 +429,8 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::FindImage { request_id, query } => {
                 if let Some(server) = &self.image_server {
-                    let (copy, outgoing) = (server.find(query), outgoing.clone());
+                    let copy = server.find(query);
+                    let outgoing = outgoing.clone();
                     // The response is not needed after the session has ended.
                     tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageCopy { request_id, copy: copy.await }).await) });
                 }
@@ -435,7 +438,8 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::ListImages { request_id } => {
                 if let Some(server) = &self.image_server {
-                    let (images, outgoing) = (server.list(), outgoing.clone());
+                    let images = server.list();
+                    let outgoing = outgoing.clone();
                     tokio::spawn(async move { drop(send(&outgoing, &FromAgent::ImageList { request_id, images: images.await }).await) });
                 }
                 Ok(None)

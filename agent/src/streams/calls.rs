@@ -38,7 +38,8 @@ struct ManagerConnection {
 
 /// Serves calls until the channel closes. Dropping the future breaks all streams.
 pub(crate) async fn serve_calls(dialer: ManagerDialer, mut calls_rx: mpsc::Receiver<StreamCall>, streams_tx: StreamSender) {
-    let (mut loops, mut idle) = (JoinSet::new(), Vec::<ManagerConnection>::new());
+    let mut loops = JoinSet::new();
+    let mut idle = Vec::<ManagerConnection>::new();
     loop {
         let next_expiry = idle.iter().map(|idle| idle.reusable_until).min();
         // All are cancel-safe.
@@ -78,7 +79,8 @@ async fn serve_call(
             reusable_until: Instant::now() + REUSE_PERIOD,
         },
     };
-    let ((outgoing_tx, outgoing_rx), (incoming_tx, incoming_rx)) = (mpsc::channel(QUEUED_CHUNKS_MAX), mpsc::channel(QUEUED_CHUNKS_MAX));
+    let (outgoing_tx, outgoing_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let path = format!("{}?id={}", paths::STREAM, call.id);
     let response = open.connection.send(Method::POST, &path, "application/octet-stream", chunk_body(outgoing_rx)).await?;
     // Without a gateway the agent is stopping, and the caller sees a broken stream.

@@ -88,7 +88,8 @@ mod tests {
             let (broken_tx, mut broken_rx) = tokio::sync::oneshot::channel();
             let mut near = node_stream(stream::pending(), chunks_tx, |_| ());
             let mut far = node_stream(ReceiverStream::new(chunks_rx).map(Ok), mpsc::channel(1).0, |_| broken_tx.send(()).unwrap());
-            let (sent, mut received) = (vec![7; 2 * CHUNK_BYTES_MAX + 1], Vec::new());
+            let sent = vec![7; 2 * CHUNK_BYTES_MAX + 1];
+            let mut received = Vec::new();
             near.write_all(&sent).await.unwrap();
             if shuts_down {
                 near.shutdown().await.unwrap();

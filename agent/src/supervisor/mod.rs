@@ -166,7 +166,8 @@ impl Supervisor {
             Ok(process) => process,
             Err(error) => return RunOutcome::Failed(crate::chain(&error)),
         };
-        let (mut poll_at, mut replacement) = (Instant::now(), Replacement::of(&process));
+        let mut poll_at = Instant::now();
+        let mut replacement = Replacement::of(&process);
         loop {
             // All are cancel-safe.
             tokio::select! {
@@ -218,7 +219,8 @@ impl Supervisor {
             return false;
         }
         if observed != desired {
-            let (endpoint, body) = (Endpoint::Unix(self.command.socket.clone()), serde_json::json!(desired));
+            let endpoint = Endpoint::Unix(self.command.socket.clone());
+            let body = serde_json::json!(desired);
             if let Err(error) = backend::post_json(&endpoint, paths::INTERNAL_ADDRESSES, &body, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
                 tracing::warn!(%error, "could not send the addresses of this host to the manager; retrying");
             }

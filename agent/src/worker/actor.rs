@@ -417,7 +417,9 @@ impl Actor {
     }
 
     fn log_state(&self) {
-        let (task, name, status) = (self.id, &self.record.name, &self.record.status);
+        let task = self.id;
+        let name = &self.record.name;
+        let status = &self.record.status;
         let state = status.state;
         match state {
             TaskState::Failed | TaskState::Rejected => {

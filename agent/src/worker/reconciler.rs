@@ -83,7 +83,8 @@ impl TaskEntry {
 
     fn running_task(&self) -> Option<RunningTask> {
         let (task, spec) = self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
-        let (container, status) = (self.record.container.clone()?, self.running_tx.borrow().clone()?);
+        let container = self.record.container.clone()?;
+        let status = self.running_tx.borrow().clone()?;
         Some(RunningTask { spec: Arc::clone(spec), slot: task.slot, container, status })
     }
 
@@ -298,7 +299,8 @@ impl Reconciler {
                 continue;
             };
             let record = records.remove(&id).unwrap_or_else(|| TaskRecord::new(&task, &shared, self.context.node_id));
-            let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
+            let goal = TaskGoal::from_desired(task.desired_state);
+            let recorded = task.recorded_state;
             self.add(id, record, Some((task, shared)), goal, recorded);
         }
         // The remaining records belong to tasks that were being removed.
@@ -334,7 +336,8 @@ impl Reconciler {
             let Some(task) = self.view.tasks.get(&id) else {
                 continue;
             };
-            let (desired, recorded) = (task.desired_state, task.recorded_state);
+            let desired = task.desired_state;
+            let recorded = task.recorded_state;
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
         let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
@@ -354,7 +357,8 @@ impl Reconciler {
         let task = self.view.tasks.get(&id).cloned()?;
         let shared = self.view.specs.get(&task.spec).cloned()?;
         let record = TaskRecord::new(&task, &shared, self.context.node_id);
-        let (goal, recorded) = (TaskGoal::from_desired(task.desired_state), task.recorded_state);
+        let goal = TaskGoal::from_desired(task.desired_state);
+        let recorded = task.recorded_state;
         // An unreported task needs no inspection, because `create` adopts an existing container. A task that must stop does need one: its
         // container may have started before a crash that lost both the record and the report.
         let is_fresh = recorded <= TaskState::Assigned && goal < TaskGoal::Stopped;
@@ -527,7 +531,8 @@ impl Reconciler {
             return;
         }
         tracing::warn!(task = %container.task, container = ?container.id, "removing a container of a task that this node does not have");
-        let (executor, container) = (Arc::clone(&self.context.executor), container.clone());
+        let executor = Arc::clone(&self.context.executor);
+        let container = container.clone();
         self.removals.spawn(async move {
             let removed = stop_and_remove(&*executor, &container).await;
             if let Err(error) = &removed {

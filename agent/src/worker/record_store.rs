@@ -257,7 +257,8 @@ impl Disk {
 fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) -> Result<(), RecordStoreError> {
     let ids: BTreeSet<&NetworkId> = old.tables.keys().chain(new.tables.keys()).collect();
     for id in ids {
-        let (before, after) = (old.tables.get(id), new.tables.get(id));
+        let before = old.tables.get(id);
+        let after = new.tables.get(id);
         if before.zip(after).is_some_and(|(a, b)| Arc::ptr_eq(a, b)) {
             continue;
         }

@@ -38,7 +38,8 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         assert_eq!((joined.issued.role, joined.issued.cluster_id), (role, cluster.shared.cluster_id));
 
         let dir = tempfile::tempdir().expect("a directory");
-        let (file, certificates) = (RecordFile::new(dir.path()), CertStore::new(dir.path()));
+        let file = RecordFile::new(dir.path());
+        let certificates = CertStore::new(dir.path());
         let record = save(&file, &certificates, &plan("x:1", token), &joined).expect("saves");
         assert_eq!(record.advertise_addr, "127.0.0.1:2377");
         assert_eq!(record.managers, [cluster.remote()]);
@@ -73,7 +74,8 @@ async fn a_foreign_secret_is_refused_in_dockers_words() {
 async fn a_cluster_without_a_leader_is_waited_for() {
     let cluster = FakeCluster::start().await;
     *cluster.shared.refusal.lock().expect("not poisoned") = Some((StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
-    let (to, token) = (cluster.addr.to_string(), cluster.shared.worker_token.clone());
+    let to = cluster.addr.to_string();
+    let token = cluster.shared.worker_token.clone();
     let joining = tokio::spawn(async move { bootstrap(&plan(&to, &token)).await });
     crate::support::until("a request is refused", || cluster.requests().len() >= 2).await;
     *cluster.shared.refusal.lock().expect("not poisoned") = None;

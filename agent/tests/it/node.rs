@@ -140,7 +140,8 @@ async fn a_node_resumes_when_its_key_is_unsealed() {
     fixture.start().await;
     let node = init(&fixture).await;
     assert_eq!(fixture.end(Signal::SIGTERM).await, Some(0));
-    let (certificates, seals) = (CertStore::new(&fixture.state), [WrappingKey::from_bytes([7; 32])]);
+    let certificates = CertStore::new(&fixture.state);
+    let seals = [WrappingKey::from_bytes([7; 32])];
     certificates.add_wrapping_keys(&seals, true).expect("mounts");
     let stored = certificates.load().expect("loads").expect("is there");
     certificates.save(&stored.credentials).expect("saves");
@@ -202,7 +203,8 @@ async fn a_worker_joins_and_leaves() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     let cluster = FakeCluster::start().await;
-    let (shared, remote) = (std::sync::Arc::clone(&cluster.shared), cluster.addr.to_string());
+    let shared = std::sync::Arc::clone(&cluster.shared);
+    let remote = cluster.addr.to_string();
     let body = join_body(&cluster, &shared.worker_token);
     let wrong = join_body(&cluster, &swarm_pki::JoinToken::generate(shared.ca.roots().digest()).expect("randomness"));
     tokio::spawn(cluster.accept_all_sessions(Role::Worker));
@@ -322,7 +324,8 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     fixture.start().await;
 
     refuse(Some("no leader"));
-    let (socket, hanging) = (fixture.socket.clone(), body.clone());
+    let socket = fixture.socket.clone();
+    let hanging = body.clone();
     let hanging = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await });
     until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
     assert_eq!(fixture.swarm().await["LocalNodeState"], "pending");
@@ -352,7 +355,8 @@ async fn a_leave_interrupts_a_join() {
     let body = join_body(&cluster, &shared.worker_token);
     *shared.refusal.lock().expect("not poisoned") = Some((http::StatusCode::SERVICE_UNAVAILABLE, "no leader".into(), None));
     fixture.start().await;
-    let (socket, leaving) = (fixture.socket.clone(), body.clone());
+    let socket = fixture.socket.clone();
+    let leaving = body.clone();
     let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await });
     until("a request for a certificate", || shared.requests().iter().any(|call| call.contains(paths::CA_ISSUE))).await;
     assert_eq!(fixture.post("/swarm/leave", "").await.0, 200);
@@ -370,7 +374,8 @@ async fn a_removed_node_reports_an_error_until_it_leaves() {
     let mut cluster = FakeCluster::start().await;
     let shared = std::sync::Arc::clone(&cluster.shared);
     fixture.start().await;
-    let (socket, body) = (fixture.socket.clone(), join_body(&cluster, &shared.worker_token));
+    let socket = fixture.socket.clone();
+    let body = join_body(&cluster, &shared.worker_token);
     let joining = tokio::spawn(async move { crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await });
     let mut peer = cluster.session().await;
     peer.welcome().await;

@@ -41,7 +41,8 @@ impl Fixture {
     fn issued(cluster: &FakeCluster, role: Role, at: SystemTime) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let certificates = CertStore::new(dir.path());
-        let (key, node) = (NodeKey::generate().expect("a key"), node());
+        let key = NodeKey::generate().expect("a key");
+        let node = node();
         let subject = NodeSubject { node_id: node.as_str(), role, cluster_id: cluster.shared.cluster_id.as_str(), issued_from: None };
         let csr = key.csr_pem().expect("a request");
         let chain = cluster.shared.ca.sign_csr(&csr, subject, 90 * DAY, at).expect("signs");

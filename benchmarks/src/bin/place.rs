@@ -37,7 +37,10 @@ fn main() {
     state.apply(1, vec![Batch { by: Actor::Operator, guards: vec![], changes }]);
 
     let mut planner = Planner::new(&state);
-    let (mut planning, mut applying, mut passes, mut slowest) = (Duration::ZERO, Duration::ZERO, 0, Duration::ZERO);
+    let mut planning = Duration::ZERO;
+    let mut applying = Duration::ZERO;
+    let mut passes = 0;
+    let mut slowest = Duration::ZERO;
     loop {
         let start = cpu_time();
         let plan = planner.plan(&state, now, &mut ids);

@@ -38,7 +38,8 @@ impl TaskWorker for InstantWorker {
                 // The managers store this id, and a real one does not compress.
                 let container_id = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
                 let container = ContainerStatus { container_id, pid: 1, ..ContainerStatus::default() };
-                let (timestamp, message) = (Timestamp::from_system(SystemTime::now()), state.to_string());
+                let timestamp = Timestamp::from_system(SystemTime::now());
+                let message = state.to_string();
                 unreported
                     .insert(task.id, TaskStatus { timestamp, state, message, container_status: Some(container), ..TaskStatus::default() });
                 self.changed.send_modify(|count| *count += 1);

@@ -70,7 +70,9 @@ impl HollowNodes {
         let permits = Arc::new(Semaphore::new(JOINING_MAX));
         let mut joining = JoinSet::new();
         for number in 1..count {
-            let (token, roots, permits) = (token.clone(), roots.clone(), Arc::clone(&permits));
+            let token = token.clone();
+            let roots = roots.clone();
+            let permits = Arc::clone(&permits);
             joining.spawn(async move {
                 let _permit = permits.acquire_owned().await?;
                 let mut node = Node::start(admit_with(leader, &token, &roots).await?, number, kind).await?;
@@ -89,7 +91,8 @@ impl HollowNodes {
 
     /// Waits until every node has an open session with a manager other than `except`.
     async fn wait_for_sessions(&self, except: Option<SocketAddr>) -> Result<()> {
-        let (except, deadline) = (except.map(|addr| addr.to_string()), tokio::time::Instant::now() + JOIN_TIMEOUT);
+        let except = except.map(|addr| addr.to_string());
+        let deadline = tokio::time::Instant::now() + JOIN_TIMEOUT;
         for node in &self.nodes {
             let mut state = node.state.clone();
             let opened = tokio::time::timeout_at(deadline, state.wait_for(|s| s.manager.is_some() && s.manager != except));
@@ -127,7 +130,8 @@ impl HollowNodes {
 impl Node {
     async fn start(identity: NodeIdentity, number: usize, kind: NodeKind) -> Result<Self> {
         ensure!(!identity.issued.managers.is_empty(), "the cluster named no manager");
-        let (node_id, hostname) = (identity.issued.node_id, format!("hollow-{number}"));
+        let node_id = identity.issued.node_id;
+        let hostname = format!("hollow-{number}");
         let networks: Arc<watch::Sender<NetworkConfig>> = Arc::default();
         let network_config_rx = networks.subscribe();
         if kind == NodeKind::SessionOnly {

@@ -77,7 +77,8 @@ pub async fn run(bin_dir: &Path, scenario: Scenario, progress: impl Fn(&str)) ->
     let leader = managers.leader().await?.socket();
     let own_before = ResourceUsage::of(std::process::id())?.cpu;
     let ((), start) = measure(&managers, start_service(&leader, tasks, &progress)).await?;
-    let (cpu_nodes, rss_running) = (ResourceUsage::of(std::process::id())?.cpu - own_before, rss_max(&managers)?);
+    let cpu_nodes = ResourceUsage::of(std::process::id())?.cpu - own_before;
+    let rss_running = rss_max(&managers)?;
     progress(&format!("{tasks} tasks run: {start:.1?}, {rss_running} bytes"));
 
     let (cpu_idle, cpu_after_start) = measure_idle(&managers).await?;
@@ -120,7 +121,8 @@ pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: 
     let mut api = Api::connect(&socket).await?;
     let take_nodes_down = async {
         for _ in 0..NODES_DOWN {
-            let (hostname, started_at) = (hollow.leave_one(leader.addr()).await?, Instant::now());
+            let hostname = hollow.leave_one(leader.addr()).await?;
+            let started_at = Instant::now();
             let desired = format!("/tasks?filters=%7B%22node%22%3A%5B%22{hostname}%22%5D%2C%22desired-state%22%3A%5B%22running%22%5D%7D");
             loop {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -162,7 +164,8 @@ async fn measure_idle(managers: &Managers) -> Result<(f64, Duration)> {
 }
 
 async fn measure<T>(managers: &Managers, step: impl Future<Output = Result<T>>) -> Result<(T, Cost)> {
-    let (started_at, cpu_before) = (Instant::now(), cpu(managers)?);
+    let started_at = Instant::now();
+    let cpu_before = cpu(managers)?;
     let output = step.await?;
     Ok((output, Cost { time: started_at.elapsed(), cpu: cpu(managers)? - cpu_before }))
 }
@@ -184,7 +187,8 @@ async fn start_service(socket: &Path, tasks: usize, progress: &impl Fn(&str)) ->
         "Mode": {"Replicated": {"Replicas": tasks}},
     });
     api.post("/services/create", &service).await?;
-    let (started_at, mut reported_at) = (Instant::now(), Instant::now());
+    let started_at = Instant::now();
+    let mut reported_at = Instant::now();
     loop {
         let running = count_running(&mut api).await?;
         if running == tasks as u64 {

@@ -56,7 +56,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
 /// Writes one client's share of the services and configs to both systems.
 async fn create_objects(socket: PathBuf, etcd_addr: SocketAddr, client_index: usize) -> Result<()> {
-    let (mut api, mut etcd) = (Api::connect(&socket).await?, Connection::open(etcd_addr).await?);
+    let mut api = Api::connect(&socket).await?;
+    let mut etcd = Connection::open(etcd_addr).await?;
     for number in (client_index..SERVICES).step_by(CLIENTS) {
         let spec = json!({
             "Name": format!("service-{number}"),
@@ -68,7 +69,8 @@ async fn create_objects(socket: PathBuf, etcd_addr: SocketAddr, client_index: us
         etcd.put(path.as_bytes(), api.get(&path).await?.to_string().as_bytes()).await?;
     }
     for number in (client_index..CONFIGS).step_by(CLIENTS) {
-        let (name, data) = (format!("config-{number}"), generate_config());
+        let name = format!("config-{number}");
+        let data = generate_config();
         api.post("/configs/create", &json!({"Name": name, "Data": STANDARD.encode(&data)})).await?;
         etcd.put(name.as_bytes(), data.as_bytes()).await?;
     }
@@ -79,7 +81,8 @@ async fn create_objects(socket: PathBuf, etcd_addr: SocketAddr, client_index: us
 fn generate_config() -> String {
     let mut text = String::new();
     while text.len() < CONFIG_BYTES {
-        let (host, key) = (rand::random::<u16>(), STANDARD.encode(rand::random::<[u8; 48]>()));
+        let host = rand::random::<u16>();
+        let key = STANDARD.encode(rand::random::<[u8; 48]>());
         text.push_str(&format!("- host: app-{host}.example.com\n  port: 443\n  key: {key}\n"));
     }
     text.truncate(CONFIG_BYTES);
@@ -92,7 +95,8 @@ fn measure_backup(agent: &AgentProcess, etcd_addr: SocketAddr, dir: &Path, round
         "ln -sf /dev/fd/3 snapshot.part && etcdctl --endpoints {etcd_addr} snapshot save snapshot 3>&1 >&2 \
          | zstd -1 | age -R recipients >etcd.backup && sync etcd.backup"
     );
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for _ in 0..rounds {
         ours.push(measure_time(|| save_backup(agent, dir))?);
         theirs.push(measure_time(|| run_shell(dir, &etcd_script))?);
@@ -100,7 +104,8 @@ fn measure_backup(agent: &AgentProcess, etcd_addr: SocketAddr, dir: &Path, round
         // A complete snapshot consists of whole pages and a SHA-256 digest.
         ensure!(bytes > CONFIGS * CONFIG_BYTES && bytes % 512 == 32, "the snapshot of etcd is incomplete: {bytes} bytes");
     }
-    let (ours, theirs) = (median(&ours), median(&theirs));
+    let ours = median(&ours);
+    let theirs = median(&theirs);
     let describe = |time, file: &str| dir.join(file).metadata().map(|metadata| format!("{}, {}", seconds(time), mb(metadata.len())));
     Ok(Measurement {
         label: format!("backup, median of {rounds}"),
@@ -115,13 +120,15 @@ fn measure_backup(agent: &AgentProcess, etcd_addr: SocketAddr, dir: &Path, round
 
 /// Restores on the second host and restarts the first host's daemons, in turn.
 fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measurement> {
-    let (original, replacement) = (cluster.agent(1), cluster.agent(2));
+    let original = cluster.agent(1);
+    let replacement = cluster.agent(2);
     let address = cluster.host(2).ip().to_string();
     let restore_args = ["restore", "--identity", "identity", "--advertise-addr", &address, "swarm.backup"];
     let wait_for_read = |agent: &AgentProcess| {
         until("the manager serves a read", READY_TIMEOUT, || agent.api(&Request::get(&format!("/configs/config-{}", CONFIGS - 1)))?.ok())
     };
-    let (mut restores, mut restarts) = (Vec::new(), Vec::new());
+    let mut restores = Vec::new();
+    let mut restarts = Vec::new();
     for _ in 0..rounds {
         let manager = original.manager().context("no manager")?;
         original.stop()?;
@@ -130,7 +137,8 @@ fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measu
         run_swarm(replacement, dir, &["leave", "--force"])?;
         restarts.push(measure_time(|| original.start_again().and_then(|()| wait_for_read(original)))?);
     }
-    let (restore, restart) = (median(&restores), median(&restarts));
+    let restore = median(&restores);
+    let restart = median(&restarts);
     Ok(Measurement {
         label: format!("restore until the first read, median of {rounds}"),
         ours: format!("{} (restart of agent and manager: {})", seconds(restore), seconds(restart)),
@@ -144,7 +152,8 @@ fn measure_restore(cluster: &Cluster, dir: &Path, rounds: usize) -> Result<Measu
 fn measure_writes(agent: &AgentProcess, dir: &Path, rounds: usize) -> Result<Measurement> {
     let target = Target::Configs(agent.socket());
     let measure_rate = |tag: String| anyhow::Ok(runtime()?.block_on(load::run(&target, CLIENTS, SPAN, &tag))?.rate());
-    let (mut without, mut during) = (Vec::new(), Vec::new());
+    let mut without = Vec::new();
+    let mut during = Vec::new();
     for round in 0..rounds {
         without.push(measure_rate(format!("without-{round}"))?);
         during.push(thread::scope(|scope| {

@@ -32,14 +32,16 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let exec = format!("for _ in {{1..10}}; do $DOCKER exec {id} true; done");
     let pairs: Vec<_> = (0..rounds).map(|_| Ok((time(2, &exec)? / 10, time(1, &exec)? / 10))).collect::<Result<_>>()?;
     let (local, remote): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-    let (local, remote) = (median(&local), median(&remote));
+    let local = median(&local);
+    let remote = median(&remote);
 
     time(2, &format!("$DOCKER exec {id} truncate -s {megabytes}000000 /data"))?;
     let copy = format!("$DOCKER cp {id}:/data - >/dev/null");
     let local_copy = time(2, &copy)?;
     let rate = |time: Duration| format!("{:.0} MB/s", f64::from(megabytes) / time.as_secs_f64());
     let measure_copy = |link: &str| -> Result<Measurement> {
-        let (remote_copy, tcp) = (time(1, &copy)?, time_tcp_stream(&cluster, megabytes)?);
+        let remote_copy = time(1, &copy)?;
+        let tcp = time_tcp_stream(&cluster, megabytes)?;
         Ok(Measurement {
             label: format!("`cp` of {megabytes} MB, {link}"),
             ours: format!("{}; {} on its own host; TCP {}", rate(remote_copy), rate(local_copy), rate(tcp)),

@@ -116,7 +116,8 @@ fn median_run<Run>(runs: &[Run], figure: Figure<Run>) -> &Run {
 fn compare<Run>(label: &str, ours: &[Run], other: &[Run], figure: Figure<Run>, unit: &str, ratio_max: f64) -> Measurement {
     let text = |runs: &[Run]| runs.iter().map(|run| format!("{:.3}", figure(run))).collect::<Vec<_>>().join(", ");
     let figures = format!("{} against {} {unit}", text(ours), text(other));
-    let (ours, other) = (figure(median_run(ours, figure)), figure(median_run(other, figure)));
+    let ours = figure(median_run(ours, figure));
+    let other = figure(median_run(other, figure));
     Measurement {
         label: label.to_owned(),
         ours: figures,

@@ -41,7 +41,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     sh("docker save -o file.tar base; sync")?;
     let engines_alone = sh(&format!("printf '%s\\n' {urls} | xargs -P 3 -I URL docker -H URL load -i file.tar"))?;
     sh("rm -r file.tar base")?;
-    let (mut to_three, mut piped) = (Vec::new(), Vec::new());
+    let mut to_three = Vec::new();
+    let mut piped = Vec::new();
     for _ in 0..LARGE_ROUNDS {
         remove_copies()?;
         piped.push(sh("docker save base | docker -H $FIFTH load")?);
@@ -49,7 +50,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         to_three.push(deliver(&cluster, "base", &RECEIVERS)?);
     }
     eprintln!("to three nodes: {to_three:.1?}; save into load: {piped:.1?}");
-    let (to_three, piped) = (median(&to_three), median(&piped));
+    let to_three = median(&to_three);
+    let piped = median(&piped);
 
     let address = format!("{}:5000", cluster.host(1).ip());
     let dir = cluster.host(1).dir();
@@ -62,7 +64,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let push_and_pull =
         |name| sh(&format!("docker tag {name} {address}/app; docker push -q {address}/app; docker -H $FIFTH pull -q {address}/app"));
     push_and_pull("base")?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for _ in 0..rounds {
         sh(
             "mkdir -p top; cd top; head -c 1000000 /dev/urandom >top; printf 'FROM base\\nCOPY top /' >Dockerfile; docker build -qt top .; sync",
@@ -70,7 +73,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         ours.push(deliver(&cluster, "top", &RECEIVERS[..1])?);
         theirs.push(push_and_pull("top")?);
     }
-    let (ours, theirs) = (median(&ours), median(&theirs));
+    let ours = median(&ours);
+    let theirs = median(&theirs);
     Ok(vec![
         Measurement {
             label: format!("{megabytes} MB to three nodes, median"),

@@ -35,12 +35,15 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         ensure!(lines.len() == TASKS + 1, "containers are missing: {lines:?}");
         Ok(())
     };
-    let (mut ours, mut docker) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut docker = Vec::new();
     for _ in 0..if options.quick { 1 } else { 5 } {
         ours.push(measure_cpu(host, || (0..SCRAPES_PER_ROUND).try_for_each(|_| scrape()))? / SCRAPES_PER_ROUND);
         docker.push(measure_cpu(host, stats)?);
     }
-    let (rounds, ours, docker) = (ours.len(), median(&ours), median(&docker));
+    let rounds = ours.len();
+    let ours = median(&ours);
+    let docker = median(&docker);
     Ok(vec![Measurement {
         label: format!("one scrape (Docker: `docker stats --no-stream`), median of {rounds}"),
         docker: Some(millis(docker)),

@@ -42,7 +42,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let join = |number: usize, delay| -> Result<AgentProcess> {
         let proxy = host.dir().join(format!("engine{number}.sock"));
         serve_proxy(UnixListener::bind(&proxy)?, host.docker_socket(), Arc::clone(&responses), delay);
-        let (name, docker_host) = (format!("n{number}"), Some(format!("unix://{}", proxy.display())));
+        let name = format!("n{number}");
+        let docker_host = Some(format!("unix://{}", proxy.display()));
         let agent = AgentProcess::start(host, AgentOptions { hostname: Some(name.clone()), name, docker_host, ..AgentOptions::default() })?;
         agent.swarm(&["join", "--token", &token, &format!("{}:2377", cluster.host(1).ip())])?.ok()?;
         Ok(agent)
@@ -54,7 +55,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             Ok(())
         };
         cluster.until("all nodes", TIMEOUT, list_all)?;
-        let (merged, own) = (time(list_all)?, time(|| slowest.api(&list)?.ok().map(drop))?);
+        let merged = time(list_all)?;
+        let own = time(|| slowest.api(&list)?.ok().map(drop))?;
         let ours = format!("{}; the slowest node alone {}", millis(merged), millis(own));
         Ok(Measurement {
             label,
@@ -81,7 +83,8 @@ fn time(work: impl Fn() -> Result<()>) -> Result<Duration> {
 /// Delays the list of containers. The threads end with the process.
 fn serve_proxy(listener: UnixListener, engine: PathBuf, responses: Arc<[(&'static str, String); 2]>, delay: Duration) {
     let serve = move |mut client: UnixStream| -> io::Result<()> {
-        let (mut input, mut head) = (BufReader::new(client.try_clone()?), String::new());
+        let mut input = BufReader::new(client.try_clone()?);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") && input.read_line(&mut head)? > 0 {}
         if let Some(index) = responses.iter().position(|(path, _)| head.starts_with(&format!("GET {path} "))) {
             std::thread::sleep(if index == 0 { delay } else { Duration::ZERO });

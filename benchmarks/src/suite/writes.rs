@@ -64,7 +64,8 @@ impl System {
 
     /// Waits for snapshots and compactions, which would otherwise slow down the next system, and count for none.
     async fn cpu_when_idle(&self) -> Result<Duration> {
-        let (started_at, mut cpu) = (Instant::now(), self.cpu()?);
+        let started_at = Instant::now();
+        let mut cpu = self.cpu()?;
         loop {
             tokio::time::sleep(IDLE_WINDOW).await;
             let before = std::mem::replace(&mut cpu, self.cpu()?);
@@ -130,7 +131,10 @@ fn leading_agent(cluster: &Cluster) -> Result<std::path::PathBuf> {
 
 /// Measures all systems in turn, several times, and reports the median of each.
 async fn measure(systems: &Systems, clients: usize, rounds: usize) -> Result<Vec<Measurement>> {
-    let (mut docker, mut etcd, mut agent, mut ours) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut docker = Vec::new();
+    let mut etcd = Vec::new();
+    let mut agent = Vec::new();
+    let mut ours = Vec::new();
     for round in 0..rounds {
         let tag = format!("{clients}-{round}");
         for (system, loads) in [(&systems.docker, &mut docker), (&systems.etcd, &mut etcd), (&systems.agent, &mut agent)] {
@@ -140,7 +144,9 @@ async fn measure(systems: &Systems, clients: usize, rounds: usize) -> Result<Vec
         }
         ours.push(systems.ours.load(clients, &tag).await?);
     }
-    let (docker, etcd, agent) = (median(docker), median(etcd), median(agent));
+    let docker = median(docker);
+    let etcd = median(etcd);
+    let agent = median(agent);
     let ours = median(ours).context("nothing was measured")?;
     let mut lines = vec![line(clients, false, docker.as_ref(), etcd.as_ref(), &ours)];
     if let Some(agent) = agent {
@@ -151,7 +157,8 @@ async fn measure(systems: &Systems, clients: usize, rounds: usize) -> Result<Vec
 
 fn line(clients: usize, is_through_agent: bool, docker: Option<&LoadReport>, etcd: Option<&LoadReport>, ours: &LoadReport) -> Measurement {
     let text = |load: &LoadReport| {
-        let (p50, p99) = (load.quantile_ms(0.5), load.quantile_ms(0.99));
+        let p50 = load.quantile_ms(0.5);
+        let p99 = load.quantile_ms(0.99);
         format!("{:.0}/s, p50 {p50:.1} ms, p99 {p99:.1} ms, CPU {} µs each", load.rate(), load.cpu_per_write().as_micros())
     };
     let (times_docker, times_etcd) = target_ratios(clients, is_through_agent);

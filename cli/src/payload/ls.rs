@@ -22,14 +22,16 @@ const CONFIG_FORMATS: Formats =
 pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
     let mut secrets: Vec<Secret> = cli.api.get(&Filters::from_flags(&flags.filter).url(PayloadKind::Secret.path(), &[])).await?;
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
-    let (format, now) = (flags.format(&cli.config.secret_format), Timestamp::from_system(SystemTime::now()));
+    let format = flags.format(&cli.config.secret_format);
+    let now = Timestamp::from_system(SystemTime::now());
     print_rows(&SECRET_FORMATS, format, flags.is_quiet(), &header(), secrets.iter().map(|secret| secret_row(secret, now)))
 }
 
 pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
     let mut configs: Vec<Config> = cli.api.get(&Filters::from_flags(&flags.filter).url(PayloadKind::Config.path(), &[])).await?;
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
-    let (format, now) = (flags.format(&cli.config.config_format), Timestamp::from_system(SystemTime::now()));
+    let format = flags.format(&cli.config.config_format);
+    let now = Timestamp::from_system(SystemTime::now());
     print_rows(&CONFIG_FORMATS, format, flags.is_quiet(), &header(), configs.iter().map(|config| config_row(config, now)))
 }
 

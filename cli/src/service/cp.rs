@@ -48,7 +48,8 @@ async fn download(container: &TaskContainer, source: &str, destination: &str, cl
         return Ok(tokio::io::copy(&mut archive, &mut tokio::io::stdout()).await.map(drop)?);
     }
     let archive = SyncIoBridge::new(archive);
-    let (name, path) = (base_name(source).map(PathBuf::from), destination.to_owned());
+    let name = base_name(source).map(PathBuf::from);
+    let path = destination.to_owned();
     let unpacked = spawn_blocking(move || unpack(archive, name.as_deref(), &path)).await.map_err(io::Error::other)?;
     unpacked.map_err(|error| format!("could not copy to {destination}: {}", swarm_types::error_chain::chain(&error)).into())
 }
@@ -97,7 +98,8 @@ fn unpack_into(archive: impl Read, name: Option<&Path>, directory: &Path) -> io:
 }
 
 async fn upload(source: &str, container: &TaskContainer, destination: &str, cli: &Cli) -> CliResult {
-    let (client, path) = (cli.api.client(), format!("{}/archive", container.path));
+    let client = cli.api.client();
+    let path = format!("{}/archive", container.path);
     if source == "-" {
         let archive = ReaderStream::with_capacity(tokio::io::stdin(), BUFFER_BYTES);
         return Ok(client.put(&path).query("path", destination).body_stream("application/x-tar", archive).finish().await?);
@@ -118,7 +120,9 @@ async fn upload(source: &str, container: &TaskContainer, destination: &str, cli:
         _ => (Path::new("/").join(target), base_name(source).unwrap_or(OsStr::new("."))),
     };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
-    let (mut archive, name, local) = (tar::Builder::new(SyncIoBridge::new(writer)), name.to_owned(), source.to_owned());
+    let mut archive = tar::Builder::new(SyncIoBridge::new(writer));
+    let name = name.to_owned();
+    let local = source.to_owned();
     let packing = spawn_blocking(move || {
         archive.follow_symlinks(false);
         if is_source_directory { archive.append_dir_all(name, local) } else { archive.append_path_with_name(local, name) }?;

@@ -97,7 +97,9 @@ async fn run(flags: &ExecFlags, container: &TaskContainer, command: &[String], p
 
 /// With a prefix, prints only whole lines, so that the lines of different tasks do not mix.
 async fn print_output(mut from_daemon: impl AsyncRead + Unpin, is_tty: bool, prefix: &str) -> CliResult {
-    let (mut buffer, mut decoder, mut lines) = (vec![0; BUFFER_BYTES], FrameDecoder::default(), [Vec::new(), Vec::new()]);
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut decoder = FrameDecoder::default();
+    let mut lines = [Vec::new(), Vec::new()];
     loop {
         let length = from_daemon.read(&mut buffer).await?;
         if length == 0 {

@@ -14,7 +14,8 @@ pub(super) async fn ps(flags: &TaskFlags, services: &[String], cli: &Cli) -> Cli
         by_id.add("id", service);
         by_name.add("name", service);
     }
-    let (by_id, by_name) = (by_id.url("/services", &[]), by_name.url("/services", &[]));
+    let by_id = by_id.url("/services", &[]);
+    let by_name = by_name.url("/services", &[]);
     let (by_id, by_name) =
         futures_util::future::try_join(cli.api.get::<Vec<Service>>(&by_id), cli.api.get::<Vec<Service>>(&by_name)).await?;
     let mut filters = Filters::from_flags(&flags.filter);

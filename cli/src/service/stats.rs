@@ -43,11 +43,14 @@ pub(crate) struct StatsFlags {
 
 /// Looks the tasks up again for each table, so that the command follows an update. Only the first table needs a running task.
 pub(super) async fn stats(flags: &StatsFlags, targets: &[String], cli: &Cli) -> CliResult {
-    let (mut refresh, mut is_first) = (tokio::time::interval(REFRESH_INTERVAL), true);
+    let mut refresh = tokio::time::interval(REFRESH_INTERVAL);
+    let mut is_first = true;
     refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         refresh.tick().await;
-        let (mut containers, mut rows, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let mut containers = Vec::new();
+        let mut rows = Vec::new();
+        let mut failures = Vec::new();
         for target in targets {
             match find_all(target, cli).await {
                 Ok(found) => containers.extend(found),
@@ -87,7 +90,8 @@ fn usage_cells(sample: &Value) -> [String; 6] {
     let percent = |part: f64, whole: f64| format!("{:.2}%", if whole > 0.0 { part / whole * 100.0 } else { 0.0 });
     // The first field exists only with cgroup v1, and includes the second.
     let cache = number("/memory_stats/stats/total_inactive_file").max(number("/memory_stats/stats/inactive_file"));
-    let (memory, limit) = ((number("/memory_stats/usage") - cache).max(0.0), number("/memory_stats/limit"));
+    let memory = (number("/memory_stats/usage") - cache).max(0.0);
+    let limit = number("/memory_stats/limit");
     let total = |values: Vec<&Value>| decimal_bytes(values.into_iter().filter_map(Value::as_f64).fold(0.0, |sum, value| sum + value));
     let network = |field: &str| total(sample["networks"].as_object().into_iter().flatten().map(|(_, counters)| &counters[field]).collect());
     let block = |operation: &str| {

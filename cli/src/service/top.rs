@@ -20,7 +20,8 @@ pub(super) async fn top(target: &str, ps_options: &[String], cli: &Cli) -> CliRe
     let containers = find_all(target, cli).await?;
     let paths = containers.iter().map(|container| format!("{}/top?ps_args={}", container.path, escape(&ps_options.join(" "))));
     let tables = stream::iter(paths).map(async |path| cli.api.get::<ProcessTable>(&path).await).buffered(CONCURRENT_TASKS_MAX);
-    let (mut lines, mut failures) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut failures = Vec::new();
     for (container, table) in containers.iter().zip(tables.collect::<Vec<_>>().await) {
         match table {
             Ok(ProcessTable { titles, processes }) => {

@@ -271,7 +271,8 @@ async fn resolve_updated_image(
     if resolve == ResolveImage::Always || !same {
         return pin_image(&mut spec.task_template, resolve != ResolveImage::Never, auth, cli).await;
     }
-    let (kept, task) = (&before.task_template, &mut spec.task_template);
+    let kept = &before.task_template;
+    let task = &mut spec.task_template;
     if let (Some(kept), Some(container)) = (&kept.container_spec, &mut task.container_spec) {
         container.image.clone_from(&kept.image);
     }

@@ -60,7 +60,10 @@ async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
 /// Lists the objects of a stack in removal order. Services come first because they use the others.
 async fn list_objects(stack: &str, cli: &Cli) -> CliResult<Vec<StackObject>> {
     let list = |path: &str| with_stack_filter(Filters::default(), stack).url(path, &[]);
-    let (services, secrets, configs, networks) = (list("/services"), list("/secrets"), list("/configs"), list("/networks"));
+    let services = list("/services");
+    let secrets = list("/secrets");
+    let configs = list("/configs");
+    let networks = list("/networks");
     let mut services: Vec<Service> = cli.api.get(&services).await?;
     services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
     let secrets: Vec<Secret> = cli.api.get(&secrets).await?;

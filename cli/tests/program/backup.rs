@@ -191,7 +191,8 @@ fn inspect_needs_no_daemon() {
 
 #[test]
 fn restore_sends_the_stream_and_prints_the_instructions_of_init() {
-    let (fixture, stream) = (Fixture::new(cluster::daemon()), build_stream(20_000));
+    let fixture = Fixture::new(cluster::daemon());
+    let stream = build_stream(20_000);
     fixture.encode_file(&stream);
     let run = fixture.run("restore --identity identity --advertise-addr 10.0.0.1 --availability drain file");
     assert_eq!(run, CliOutput::ok(&fixture.run("init").out.replace("initialized", "restored")));

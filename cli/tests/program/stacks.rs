@@ -62,7 +62,8 @@ fn file(dir: &tempfile::TempDir, text: &str) -> String {
 
 #[test]
 fn a_stack_is_created_in_order_updated_and_removed() {
-    let (daemon, dir) = (daemon(), tempfile::tempdir().expect("the temp directory is writable"));
+    let daemon = daemon();
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
     let path = file(&dir, FILE);
     let run = daemon.run(&format!("stack deploy --resolve-image never -c {path} s"));
     assert_eq!(
@@ -95,7 +96,8 @@ fn a_stack_is_created_in_order_updated_and_removed() {
 
 #[test]
 fn deploy_waits_for_all_services_and_names_failed_ones() {
-    let (daemon, dir) = (daemon(), tempfile::tempdir().expect("the temp directory is writable"));
+    let daemon = daemon();
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
     let path = file(&dir, "services: {a: {image: 'broken:1'}, b: {image: x}, c: {image: 'broken:1'}}");
     let run = daemon.run(&format!("stack deploy --detach=false --resolve-image never -c {path} s"));
     // The network is created first and takes id 0.
@@ -107,7 +109,8 @@ fn deploy_waits_for_all_services_and_names_failed_ones() {
 
 #[test]
 fn invalid_input_fails_before_any_write() {
-    let (daemon, dir) = (daemon(), tempfile::tempdir().expect("the temp directory is writable"));
+    let daemon = daemon();
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
     assert_eq!(daemon.run("stack deploy s"), CliOutput::failed(1, "specify a Compose file (with --compose-file)"));
     let run = daemon.run("stack deploy -c none.yml s");
     assert_eq!(run.err, "open none.yml: no such file or directory\n");
@@ -126,7 +129,8 @@ fn invalid_input_fails_before_any_write() {
 
 #[test]
 fn stack_config_output_deploys_from_any_directory() {
-    let (daemon, dir) = (daemon(), tempfile::tempdir().expect("the temp directory is writable"));
+    let daemon = daemon();
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
     let path = file(&dir, "services: {a: {image: 'x:$HOME', ports: ['${P:-80}:80']}}");
     let run = daemon.run(&format!("stack config --skip-interpolation -c {path}"));
     assert_eq!(run, CliOutput::ok("version: \"3.13\"\nservices:\n  a:\n    image: x:$HOME\n    ports:\n      - ${P:-80}:80\n"));

@@ -42,7 +42,8 @@ impl Cipher {
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_BYTES>()?;
         let (ciphertext, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
         let mut plaintext = ciphertext.to_vec();
-        let (nonce, tag) = (XNonce::from(*nonce), Tag::from(*tag));
+        let nonce = XNonce::from(*nonce);
+        let tag = Tag::from(*tag);
         self.0.decrypt_inout_detached(&nonce, associated_data, plaintext.as_mut_slice().into(), &tag).ok()?;
         Some(plaintext)
     }

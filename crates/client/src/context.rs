@@ -75,7 +75,9 @@ impl ContextStore {
 
         let files = self.root.join("tls").join(&id).join("docker");
         let file = |file: &str| Some(files.join(file)).filter(|path| path.exists());
-        let (ca, cert, key) = (file("ca.pem"), file("cert.pem"), file("key.pem"));
+        let ca = file("ca.pem");
+        let cert = file("cert.pem");
+        let key = file("key.pem");
         let has_files = ca.is_some() || cert.is_some() || key.is_some();
         let tls = if has_files || docker.skip_tls_verify {
             let mut material = TlsMaterial::read(ca.as_deref(), cert.as_deref(), key.as_deref())?;

@@ -32,7 +32,8 @@ pub(crate) fn number_text(plain: &str) -> Option<String> {
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
         return None;
     }
-    let (sign, unsigned) = (if plain.starts_with('-') { -1_i8 } else { 1 }, unsigned.replace('_', "").to_ascii_lowercase());
+    let sign = if plain.starts_with('-') { -1_i8 } else { 1 };
+    let unsigned = unsigned.replace('_', "").to_ascii_lowercase();
     let prefixed =
         [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)].into_iter().find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, radix)));
     let (digits, radix) = prefixed.unwrap_or((&unsigned, 10));

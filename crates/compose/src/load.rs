@@ -28,7 +28,8 @@ pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> Result<Projec
         merged = Some(match merged {
             None => (document, source.name.clone()),
             Some((base, first)) if base.version != document.version => {
-                let (first, second) = (format!("{first}:{}", base.version), format!("{}:{}", source.name, document.version));
+                let first = format!("{first}:{}", base.version);
+                let second = format!("{}:{}", source.name, document.version);
                 return Err(ComposeError::VersionMismatch { first, second });
             }
             Some((mut base, first)) => {

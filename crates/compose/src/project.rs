@@ -41,7 +41,9 @@ impl Project {
                 let text = |key: &str| port.get(key).and_then(|node| node.text().ok()).unwrap_or_default();
                 let host = text("host_ip");
                 if !["", "0.0.0.0", "::", "[::]"].contains(&host.as_str()) {
-                    let (published, target, protocol) = (text("published"), text("target"), text("protocol"));
+                    let published = text("published");
+                    let target = text("target");
+                    let protocol = text("protocol");
                     let port = format!("{host}:{published}:{target}/{protocol}");
                     warnings.push(format!("ignoring IP-address ({port}) service will listen on '0.0.0.0'"));
                 }

@@ -216,7 +216,9 @@ fn rendered_file_resolves_variables_and_paths() {
 #[test]
 fn options_that_docker_ignores_change_no_spec_and_are_named() {
     let of = |keys: &str| stack(&format!("services: {{a: {{image: x, {keys}}}}}")).expect("the compose file is valid");
-    let (bind, tmpfs, volume) = ("type: bind, source: /a, target: /a", "type: tmpfs, target: /a", "type: volume, target: /a");
+    let bind = "type: bind, source: /a, target: /a";
+    let tmpfs = "type: tmpfs, target: /a";
+    let volume = "type: volume, target: /a";
     let mount = |fields: &str, options: &str| format!("volumes: [{{{fields}, {options}}}]");
     for (keys, plain, name) in [
         ("tmpfs: /a".to_owned(), String::new(), "tmpfs"),

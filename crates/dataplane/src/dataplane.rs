@@ -137,7 +137,8 @@ impl Dataplane {
     fn pass(&mut self, desired: &DesiredState, scope: PassScope) -> Report {
         let mut report = Report::default();
         let mut unfinished = BTreeMap::new();
-        let (is_mesh_unchanged, marked) = (self.is_mesh_unchanged(desired), self.marked.clone());
+        let is_mesh_unchanged = self.is_mesh_unchanged(desired);
+        let marked = self.marked.clone();
         for namespace in self.namespaces.values().chain(self.tunnel.as_ref().map(Tunnel::namespace)) {
             let named = namespace.ensure_name(&mut report);
             report.errors.extend(named.err().map(|error| chain("cluster networks", &error)));
@@ -459,7 +460,8 @@ impl Dataplane {
     fn ensure_ports(&mut self, mesh: &Mesh, report: &mut Report) -> OpenPortsByFamily {
         let mut open = OpenPortsByFamily::new();
         for family in [Family::V4, Family::V6] {
-            let (name, ports) = (self.prefix.to_string(), &mut self.ports);
+            let name = self.prefix.to_string();
+            let ports = &mut self.ports;
             let done = self.host.enter(|| {
                 if self.uplinks.contains(&family) {
                     open.insert(family, ports.ensure(self.prefix, family, mesh, report));

@@ -22,7 +22,8 @@ impl Dataplane {
         mac: Option<[u8; 6]>,
         mtu: u32,
     ) -> Result<String, Error> {
-        let (name, task) = (self.prefix.container_link(endpoint), task.into());
+        let name = self.prefix.container_link(endpoint);
+        let task = task.into();
         if task.ipv6.is_some() && !has_ipv6() {
             return Err(Error::NoIpv6);
         }

@@ -41,7 +41,8 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
             return Err(Error::MeshTaken(other.clone()));
         }
         if !links.contains_key(&name) {
-            let (near, far) = (VethEnd { name: &name, mac: None }, VethEnd { name: UPLINK, mac: None });
+            let near = VethEnd { name: &name, mac: None };
+            let far = VethEnd { name: UPLINK, mac: None };
             kernel.add_veth_pair(near, far, namespace.fd(), ingress.mtu).await?;
             report.record_addition(format_args!("device {name}"));
             links = kernel.links().await?;

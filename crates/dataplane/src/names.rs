@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn names_fit_the_kernel_and_differ_between_agents() {
-        let (one, two) = (Prefix::of("/a"), Prefix::of("/b"));
+        let one = Prefix::of("/a");
+        let two = Prefix::of("/b");
         assert_ne!(one.uplink(), two.uplink());
         for family in [Family::V4, Family::V6] {
             assert_ne!(one.uplink_addresses(family), two.uplink_addresses(family));

@@ -245,7 +245,8 @@ fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
     // `TCP_LISTEN`, or `TCP_CLOSE` for unconnected UDP sockets (net/tcp_states.h).
     let listens = if protocol == Protocol::Tcp { "0A" } else { "07" };
     let mut words = line.split_whitespace().skip(1);
-    let (own, state) = (words.next()?, words.nth(1)?);
+    let own = words.next()?;
+    let state = words.nth(1)?;
     let (address, port) = own.split_once(':').filter(|_| state == listens)?;
     // The address consists of 32-bit words in host byte order.
     let words: Vec<_> =

@@ -41,7 +41,9 @@ impl Probe {
     }
 
     fn encode(&self, ip_header_bytes: usize) -> Vec<u8> {
-        let (id, size, port) = (self.id.to_be_bytes(), self.packet_bytes.to_be_bytes(), self.reply_port.unwrap_or(0).to_be_bytes());
+        let id = self.id.to_be_bytes();
+        let size = self.packet_bytes.to_be_bytes();
+        let port = self.reply_port.unwrap_or(0).to_be_bytes();
         let mut payload = [&FRAME_HEADERS[..], &MAGIC, &id, &size, &port, self.node.as_str().as_bytes()].concat();
         if self.reply_port.is_some() {
             payload.resize(usize::from(self.packet_bytes).saturating_sub(ip_header_bytes + UDP_HEADER_BYTES).max(payload.len()), 0);

@@ -243,6 +243,7 @@ impl EventFilter {
 
 /// The start of the `NDA_DST` attribute of a node's next hop, which is in 169.254.0.0/16.
 fn hop_attribute() -> [u8; 6] {
-    let ([l0, l1], [k0, k1]) = (8_u16.to_ne_bytes(), 1_u16.to_ne_bytes());
+    let [l0, l1] = 8_u16.to_ne_bytes();
+    let [k0, k1] = 1_u16.to_ne_bytes();
     [l0, l1, k0, k1, 169, 254]
 }

@@ -219,7 +219,8 @@ impl CertStore {
     }
 
     fn read_installed(&self) -> Result<Option<Credentials>, StoreError> {
-        let (cert_path, key_path) = (self.path(CERT), self.path(KEY));
+        let cert_path = self.path(CERT);
+        let key_path = self.path(KEY);
         match (read(&cert_path)?, read(&key_path)?) {
             (None, None) => Ok(None),
             (Some(chain), Some(key)) => parse_pair(&chain, &self.unseal_key(&key, &key_path)?, &cert_path, &key_path).map(Some),

@@ -118,7 +118,8 @@ impl Planner {
                 }
                 (Key::Spec(id), ..) => specs_gone.push(*id),
                 (Key::Cluster, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
-                    let (old, new) = (&old.api.spec, &new.api.spec);
+                    let old = &old.api.spec;
+                    let new = &new.api.spec;
                     self.dirty_set.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
                 }
                 (Key::Cluster, ..) => self.dirty_set.all = true,
@@ -167,7 +168,8 @@ impl Planner {
         self.mark_blocked_handovers(state);
         self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
-        let (loads, dirty_set) = (&mut self.loads, &mut self.dirty_set);
+        let loads = &mut self.loads;
+        let dirty_set = &mut self.dirty_set;
         let mut pass =
             PlanningPass::new(state, now, &self.drained, &self.templates, &self.views, loads, dirty_set, ids, evicted, &self.swappable);
         pass.leader_since = self.leader_since;
@@ -329,7 +331,8 @@ impl Planner {
 
     /// Returns the tasks to evict and marks their slots. A node stays dirty while it is overcommitted.
     fn find_evictions(&mut self, state: &State) -> BTreeSet<TaskId> {
-        let (loads, dirty_set) = (&self.loads, &mut self.dirty_set);
+        let loads = &self.loads;
+        let dirty_set = &mut self.dirty_set;
         dirty_set.nodes.retain(|id| loads.node(*id).is_some_and(|load| load.is_overcommitted()));
         let evicted: BTreeSet<TaskId> = dirty_set.nodes.iter().flat_map(|id| evictions(state, *id, &self.templates)).collect();
         for task in evicted.iter().filter_map(|id| state.task(*id)) {
@@ -359,7 +362,8 @@ fn specs_of(service: &Service) -> impl Iterator<Item = SpecId> {
 
 /// Whether both versions of a node are equal in everything that affects placement.
 fn is_same_for_placement(old: &Node, new: &Node) -> bool {
-    let (a, b) = (&old.api, &new.api);
+    let a = &old.api;
+    let b = &new.api;
     let described = |n: &swarm_types::Node| {
         let d = &n.description;
         (d.hostname.clone(), d.platform.clone(), d.resources.clone(), d.engine.clone())

@@ -47,7 +47,8 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
         return Err(ReportError::ForeignTask);
     }
     let status = bounded_status(status.clone(), state, stored);
-    let (from, to) = (stored.status.state, status.state);
+    let from = stored.status.state;
+    let to = status.state;
     if from == to && stored.status == status {
         return Ok(None);
     }

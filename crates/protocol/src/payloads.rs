@@ -41,7 +41,8 @@ impl PayloadDelta {
     /// Splits the secrets and configs into parts of up to `bytes`, with at least one object each. Keeps the first part and returns the
     /// rest.
     pub fn split_off(&mut self, bytes: usize) -> Vec<Self> {
-        let (secrets, configs) = (std::mem::take(&mut self.secrets), std::mem::take(&mut self.configs));
+        let secrets = std::mem::take(&mut self.secrets);
+        let configs = std::mem::take(&mut self.configs);
         let mut parts = vec![Self::default()];
         let mut filled = 0;
         let mut part_for = |length: usize, parts: &mut Vec<Self>| {
@@ -72,7 +73,8 @@ mod tests {
     use swarm_types::{PayloadObject, PayloadSpec, Timestamp, Version};
 
     fn secret(n: u8) -> Arc<Secret> {
-        let (created_at, updated_at) = (Timestamp::default(), Timestamp::default());
+        let created_at = Timestamp::default();
+        let updated_at = Timestamp::default();
         let spec = PayloadSpec { data: vec![n].into(), ..PayloadSpec::default() };
         Arc::new(PayloadObject { id: SecretId::from_random([n; 16]), version: Version::default(), created_at, updated_at, spec })
     }
@@ -85,7 +87,8 @@ mod tests {
         let rest = first.split_off(2);
         assert_eq!(std::iter::once(&first).chain(&rest).map(|part| part.secrets.len()).collect::<Vec<_>>(), [2, 2, 1]);
         assert_eq!((first.secrets_removed.len(), rest[0].secrets_removed.len()), (1, 0), "removals stay in the first part");
-        let (mut cache, mut whole) = (PayloadCache::default(), PayloadCache::default());
+        let mut cache = PayloadCache::default();
+        let mut whole = PayloadCache::default();
         cache.apply(true, first);
         for part in rest {
             cache.apply(false, part);

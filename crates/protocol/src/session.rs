@@ -232,7 +232,8 @@ pub struct Assignment {
 impl Assignment {
     #[must_use]
     pub fn empty(from: Option<Generation>, generation: Generation) -> Self {
-        let (networks, payloads) = (crate::NetworkDelta::default(), PayloadDelta::default());
+        let networks = crate::NetworkDelta::default();
+        let payloads = PayloadDelta::default();
         Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads }
     }
 }

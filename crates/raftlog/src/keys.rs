@@ -151,7 +151,8 @@ impl Keys {
 
     fn new(path: PathBuf, deks: Zeroizing<Vec<u8>>, is_locked: bool, kek_version: u64) -> Self {
         let (keys, _) = deks.as_chunks::<KEY_BYTES>();
-        let (newest, older) = (keys.first().expect("there is always a key"), &keys[1..]);
+        let newest = keys.first().expect("there is always a key");
+        let older = &keys[1..];
         let sealer = Sealer::new(newest);
         older.iter().for_each(|key| sealer.add_old_key(key));
         Keys { path, deks, sealer, is_locked, kek_version }
@@ -284,7 +285,8 @@ mod tests {
     fn data_keys_survive_locking_and_unlocking() {
         let dir = tempfile::tempdir().unwrap();
         let mut keys = Keys::open(dir.path(), None).unwrap();
-        let (first, first_path) = (keys.deks.clone(), keys.path.clone());
+        let first = keys.deks.clone();
+        let first_path = keys.path.clone();
         let kek = Kek::from_bytes([3; 32]);
         assert_eq!(Keys::is_locked(dir.path()).unwrap(), Some(false));
 
@@ -338,7 +340,8 @@ mod tests {
     #[test]
     fn the_key_file_of_a_newer_release_is_not_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let (keys, path) = (Keys::open(dir.path(), None).unwrap(), dir.path().join(FILE_NAME));
+        let keys = Keys::open(dir.path(), None).unwrap();
+        let path = dir.path().join(FILE_NAME);
         std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replacen('{', r#"{"added":1,"#, 1)).unwrap();
         assert_eq!(Keys::open(dir.path(), None).unwrap().deks, keys.deks);
         std::fs::write(&path, r#"{"version":2}"#).unwrap();

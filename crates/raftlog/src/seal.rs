@@ -165,7 +165,8 @@ mod tests {
     #[test]
     fn a_new_key_seals_from_then_on_and_older_ones_still_open() {
         let sealer = Sealer::new(&[7; 32]);
-        let (clone, old) = (sealer.clone(), sealer.seal(Label::entry(1), b"old"));
+        let clone = sealer.clone();
+        let old = sealer.seal(Label::entry(1), b"old");
         sealer.rotate(&[8; 32]);
         let new = clone.seal(Label::entry(2), b"new");
         assert_eq!(clone.open(Label::entry(1), &old).unwrap(), b"old");

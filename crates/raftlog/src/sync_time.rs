@@ -49,7 +49,9 @@ mod tests {
 
     #[test]
     fn a_disk_is_slow_when_most_syncs_are() {
-        let (time, fast, slow) = (SyncTime::default(), Duration::from_millis(2), Duration::from_millis(130));
+        let time = SyncTime::default();
+        let fast = Duration::from_millis(2);
+        let slow = Duration::from_millis(130);
         time.record(fast);
         assert_eq!((time.average(), time.is_slow()), (fast, false));
         time.record(Duration::from_millis(700));

@@ -19,7 +19,8 @@ impl LogUsage {
     /// Bytes of the entries of `range` that are in the log.
     pub fn bytes(&self, range: Range<u64>) -> u64 {
         let sizes = self.sizes();
-        let (start, end) = (sizes.position(range.start), sizes.position(range.end));
+        let start = sizes.position(range.start);
+        let end = sizes.position(range.end);
         sizes.bytes.range(start..end.max(start)).map(|bytes| u64::from(*bytes)).sum()
     }
 

@@ -217,7 +217,9 @@ impl Writer {
     fn record_sync(&mut self, took: Duration) {
         let was_slow = self.sync_time.is_slow();
         self.sync_time.record(took);
-        let (is_slow, average, path) = (self.sync_time.is_slow(), self.sync_time.average(), self.path.display());
+        let is_slow = self.sync_time.is_slow();
+        let average = self.sync_time.average();
+        let path = self.path.display();
         if is_slow && !was_slow {
             tracing::warn!(%path, ?average, "the disk of the log is slow: each change of the cluster waits for it to sync");
         } else if was_slow && !is_slow {

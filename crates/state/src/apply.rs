@@ -130,7 +130,8 @@ impl State {
                     self.check_address(network, address, Key::Task(task.id))?;
                 }
                 let Some(old) = self.tasks.get(&task.id) else { return Ok(()) };
-                let (from, to) = (old.status.state, task.status.state);
+                let from = old.status.state;
+                let to = task.status.state;
                 if from != to && !from.allows(to, by) {
                     return Err(Conflict::Transition { task: task.id, from, to });
                 }

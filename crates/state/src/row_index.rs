@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn each_clone_keeps_its_entries_across_merges() {
-        let (mut index, mut clones) = (RowIndex::default(), Vec::new());
+        let mut index = RowIndex::default();
+        let mut clones = Vec::new();
         for row in 0..70_000 {
             clones.extend((row % 9973 == 0).then(|| (index.clone(), row)));
             index.insert(hash(row), row);

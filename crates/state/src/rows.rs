@@ -148,7 +148,9 @@ mod tests {
 
     #[test]
     fn each_clone_keeps_its_objects_while_others_change() {
-        let (mut rows, mut model, mut clones) = (Rows::<(u32, u32)>::default(), BTreeMap::new(), Vec::new());
+        let mut rows = Rows::<(u32, u32)>::default();
+        let mut model = BTreeMap::new();
+        let mut clones = Vec::new();
         for step in 0..20_000_u32 {
             let id = step.wrapping_mul(7919) % 2003;
             if step % 3 == 0 || step > 17_000 {

@@ -6,7 +6,8 @@ use std::cmp::Ordering;
 ///
 /// A digit sorts before anything else, fewer leading zeros before more.
 pub fn compare(a: &str, b: &str) -> Ordering {
-    let (mut a, mut b) = (a.as_bytes(), b.as_bytes());
+    let mut a = a.as_bytes();
+    let mut b = b.as_bytes();
     while let (Some(first_a), Some(first_b)) = (a.first(), b.first()) {
         match (first_a.is_ascii_digit(), first_b.is_ascii_digit()) {
             (true, false) => return Ordering::Less,

@@ -13,7 +13,8 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
         set.remove(RESET);
         if set.contains(ALL) { BTreeSet::from([ALL.to_owned()]) } else { set }
     };
-    let (add, mut drop) = (whole(add), whole(drop));
+    let add = whole(add);
+    let mut drop = whole(drop);
     drop.retain(|name| !add.contains(name));
     (add.into_iter().collect(), drop.into_iter().collect())
 }
@@ -23,8 +24,10 @@ pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) 
 /// A capability is added, dropped or in neither list. Dropping an added capability, or adding a dropped one, only removes it from its list.
 /// A second such update puts it on the other list.
 pub fn apply_update(add: &mut Vec<String>, drop: &mut Vec<String>, to_add: &[String], to_drop: &[String]) {
-    let (mut added, mut dropped) = (normalized(add), normalized(drop));
-    let (mut to_add, mut to_drop) = (normalized(to_add), normalized(to_drop));
+    let mut added = normalized(add);
+    let mut dropped = normalized(drop);
+    let mut to_add = normalized(to_add);
+    let mut to_drop = normalized(to_drop);
     if to_add.remove(RESET) {
         added.clear();
     }
@@ -73,7 +76,8 @@ mod tests {
     }
 
     fn changed(add: &str, drop: &str, to_add: &str, to_drop: &str) -> (String, String) {
-        let (mut add, mut drop) = (texts(add), texts(drop));
+        let mut add = texts(add);
+        let mut drop = texts(drop);
         apply_update(&mut add, &mut drop, &texts(to_add), &texts(to_drop));
         (add.join(" "), drop.join(" "))
     }

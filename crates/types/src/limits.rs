@@ -34,7 +34,8 @@ pub fn truncate_status_text(text: &mut String) {
         return;
     }
     let kept = (STATUS_TEXT_BYTES_MAX - ELLIPSIS.len()) / 2;
-    let (mut from, mut to) = (kept, text.len() - kept);
+    let mut from = kept;
+    let mut to = text.len() - kept;
     while !text.is_char_boundary(from) {
         from -= 1;
     }

@@ -62,7 +62,9 @@ pub struct Context {
 impl Context {
     #[must_use]
     pub fn new(store: Store, forward: Arc<dyn Forwarder>, node_id: NodeId, events: EventLog, logs: Logs) -> Self {
-        let (ports_lock, networks_lock, external) = (Arc::default(), Arc::default(), ExternalCaClient::default());
+        let ports_lock = Arc::default();
+        let networks_lock = Arc::default();
+        let external = ExternalCaClient::default();
         Self {
             store,
             forward,

@@ -105,7 +105,8 @@ pub(super) fn find(method: &Method, path: &str) -> ApiResult<(&'static Endpoint,
 
 /// Returns the `{id}` segment (empty if the pattern has none), or `None` if the path does not match.
 fn match_path<'a>(pattern: &str, segments: &'a [String]) -> Option<&'a str> {
-    let (mut pattern, mut target) = (pattern.split('/').skip(1), "");
+    let mut pattern = pattern.split('/').skip(1);
+    let mut target = "";
     for segment in segments {
         match pattern.next()? {
             // An empty id would be a prefix of every id.

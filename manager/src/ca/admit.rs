@@ -39,7 +39,8 @@ pub async fn admit(authority: &Authority, request: IssueRequest, from: IpAddr) -
         return Err(AdmitError::Superseded(epochs::describe(&finding)));
     }
     authority.check_clock().await.map_err(AdmitError::Sign)?;
-    let (node_id, signed_at) = (NodeId::from_random(rand::random()), SystemTime::now());
+    let node_id = NodeId::from_random(rand::random());
+    let signed_at = SystemTime::now();
     let now = Timestamp::from_system(signed_at);
     let certificate = issue_certificate(peers, &state, &request.csr, node_id, role, signed_at).await.map_err(AdmitError::Sign)?;
     let mut node = new_node(node_id, role, request.availability, now);

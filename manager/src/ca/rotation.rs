@@ -194,7 +194,9 @@ fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, Roo
 
 /// Finishes root rotations while this manager is the leader.
 pub async fn run(store: Store) {
-    let (mut states, mut clusters, mut leadership) = (store.watch_state(), store.watch_cluster(), store.leadership());
+    let mut states = store.watch_state();
+    let mut clusters = store.watch_cluster();
+    let mut leadership = store.leadership();
     loop {
         let is_leader = leadership.borrow_and_update().is_own();
         let is_due = is_leader && clusters.borrow_and_update().as_ref().is_some_and(|cluster| cluster.root_rotation.is_some());
@@ -273,14 +275,17 @@ pub(crate) mod tests {
 
     #[test]
     fn the_root_changes_when_the_last_node_has_a_certificate_of_it() {
-        let (old, new, now) = (root(), root(), SystemTime::now());
+        let old = root();
+        let new = root();
+        let now = SystemTime::now();
         let mut cluster = cluster(&old);
         cluster.api.spec.ca_config.external_cas = vec![swarm_types::ExternalCa::default()];
         begin(&mut cluster, &next(&new), None, now).expect("begins");
         assert!(cluster.api.root_rotation_in_progress);
         assert_eq!(cluster.api.tls_info.trust_root, old.cert_pem());
         let issuer = |ca: &RootCa| ca.roots().tls_info().cert_issuer_public_key;
-        let (before, after) = (issuer(&old), issuer(&new));
+        let before = issuer(&old);
+        let after = issuer(&new);
         assert_eq!(plan_completion(&state(&cluster, &[&after, &before]), NOW).expect("reads"), None);
         let done = plan_completion(&state(&cluster, &[&after, &after]), NOW).expect("reads").expect("is finished");
         assert_eq!((done.api.tls_info.trust_root.as_str(), done.ca_key.as_str()), (new.cert_pem(), new.key_pem().as_str()));
@@ -291,7 +296,9 @@ pub(crate) mod tests {
 
     #[test]
     fn certificates_are_valid_under_both_roots_during_a_rotation() {
-        let (old, new, now) = (root(), root(), SystemTime::now());
+        let old = root();
+        let new = root();
+        let now = SystemTime::now();
         let mut cluster = cluster(&old);
         begin(&mut cluster, &next(&new), None, now).expect("begins");
         let key = swarm_pki::NodeKey::generate().expect("a key");
@@ -304,7 +311,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_missed_the_end_of_a_rotation_still_trusts_the_managers() {
-        let (first, second, third, now) = (root(), root(), root(), SystemTime::now());
+        let first = root();
+        let second = root();
+        let third = root();
+        let now = SystemTime::now();
         let mut cluster = cluster(&first);
         for next_root in [&second, &third] {
             begin(&mut cluster, &next(next_root), None, now).expect("begins");
@@ -326,7 +336,9 @@ pub(crate) mod tests {
 
     #[test]
     fn requesting_the_current_root_cancels_a_rotation() {
-        let (old, new, now) = (root(), root(), SystemTime::now());
+        let old = root();
+        let new = root();
+        let now = SystemTime::now();
         let mut changed = cluster(&old);
         begin(&mut changed, &next(&new), None, now).expect("begins");
         let first = changed.root_rotation.clone();
@@ -340,7 +352,9 @@ pub(crate) mod tests {
 
     #[test]
     fn an_external_root_must_cross_sign_its_successor() {
-        let (external, new, now) = (root(), root(), SystemTime::now());
+        let external = root();
+        let new = root();
+        let now = SystemTime::now();
         let mut changed = cluster(&external);
         let bare = |ca: &RootCa| NewRoot { roots: ca.roots().clone(), signer: None };
         begin(&mut changed, &bare(&external), None, now).expect("moves the key to an external CA");
@@ -353,7 +367,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn only_a_root_without_a_key_needs_a_reachable_ca() {
-        let (root, client) = (root(), ExternalCaClient::default());
+        let root = root();
+        let client = ExternalCaClient::default();
         let spec = CaConfig { external_cas: vec![swarm_types::ExternalCa::default()], ..CaConfig::default() };
         prepare(&client, &cluster(&root), &spec, None).await.expect("the cluster has the key");
         let keyless = Cluster { ca_key: String::new(), ..cluster(&root) };

@@ -20,7 +20,8 @@ pub(super) enum ImageResponse {
 }
 
 pub(super) async fn search_sessions(shared: &DispatcherState, request: &ImageSearchRequest) -> ImageSearch {
-    let (ImageSearchRequest { query, method, nodes, time_limit }, state) = (request, &shared.store.state());
+    let ImageSearchRequest { query, method, nodes, time_limit } = request;
+    let state = &shared.store.state();
     let mut outstanding = BTreeSet::<NodeId>::new();
     let responses_rx = {
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
@@ -59,7 +60,9 @@ pub(super) async fn search_sessions(shared: &DispatcherState, request: &ImageSea
 
 /// Collects the responses that arrive within `time_limit`. The search for a digest ends soon after the first source.
 pub(crate) async fn collect_sources(query: &ImageQuery, responses: impl Stream<Item = ImageSearch>, time_limit: Duration) -> ImageSearch {
-    let (mut responses, mut deadline, mut search) = (pin!(responses), Instant::now() + time_limit, ImageSearch::default());
+    let mut responses = pin!(responses);
+    let mut deadline = Instant::now() + time_limit;
+    let mut search = ImageSearch::default();
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
         search.sources.extend(response.sources);
         search.holders.extend(response.holders);

@@ -53,7 +53,8 @@ enum CloseReason {
 impl Connection {
     /// Serves the connection until it closes. Returns whether the node sent anything.
     pub(super) async fn run(self, incoming: IncomingConnection) -> bool {
-        let (node, valid_for) = (incoming.node, incoming.valid_for);
+        let node = incoming.node;
+        let valid_for = incoming.valid_for;
         let mut received_data = false;
         let end = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data)).await.unwrap_or(CloseReason::Expired);
         tracing::debug!(%node, reason = %end, "a log connection closed");

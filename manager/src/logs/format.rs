@@ -119,7 +119,8 @@ mod tests {
     }
 
     fn written(timestamps: bool, details: bool, framed: bool, text: &str) -> Result<String, InvalidEntry> {
-        let (mut entry, mut out) = (BytesMut::new(), BytesMut::new());
+        let mut entry = BytesMut::new();
+        let mut out = BytesMut::new();
         put_entry(1, &[text.as_bytes()], &mut entry);
         LogFormat { timestamps, details, framed }.write(&entry, &origin(), &mut out)?;
         Ok(String::from_utf8_lossy(&out).into_owned())

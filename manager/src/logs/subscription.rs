@@ -121,7 +121,8 @@ impl Subscription {
                 return Ok(());
             }
             if notification.is_none() && !absent.is_empty() {
-                let (notifier, id) = (Arc::clone(&self.notifier), self.id);
+                let notifier = Arc::clone(&self.notifier);
+                let id = self.id;
                 notification = Some(Box::pin(async move { notifier.notify(&absent, id).await }));
             }
             // All branches are cancel-safe.
@@ -185,7 +186,9 @@ impl Subscription {
     /// Reports unavailable nodes. Returns the nodes to notify and the time of the next check.
     async fn check_nodes(&mut self, state: &State) -> Result<(Vec<NodeId>, Option<Instant>), ClientDisconnected> {
         let now = Instant::now();
-        let (mut absent, mut missing, mut next_check) = (Vec::new(), Vec::new(), None::<Instant>);
+        let mut absent = Vec::new();
+        let mut missing = Vec::new();
+        let mut next_check = None::<Instant>;
         for (id, source_node) in &mut self.nodes {
             let node = state.node(*id);
             if let (Some((connection, _)), None) = (&source_node.connection, node) {

@@ -172,7 +172,8 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     let response = world.logs.read(query());
     let (nodes, subscription_id) = world.first_notification().await;
     assert_eq!(nodes, [node(1), node(2)]);
-    let (mut one, mut two) = (world.connect(1, subscription_id).await, world.connect(2, subscription_id).await);
+    let mut one = world.connect(1, subscription_id).await;
+    let mut two = world.connect(2, subscription_id).await;
     let requested = one.next_read().await.expect("a log");
     let options = LogOptions { stdout: true, stderr: true, tail: Some(3), ..LogOptions::default() };
     assert_eq!(requested, [TaskLog { task: task(1), options }]);
@@ -261,7 +262,8 @@ async fn a_client_that_follows_sees_later_tasks_and_gets_warnings_between_the_li
 async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
     let mut world = World::new().await;
     world.put_task(1, 1).await;
-    let (stuck, free) = (world.logs.read(query()), world.logs.read(query()));
+    let stuck = world.logs.read(query());
+    let free = world.logs.read(query());
     let mut agents = Vec::new();
     for _ in 0..2 {
         let (_, subscription_id) = world.first_notification().await;
@@ -318,7 +320,8 @@ async fn a_node_may_send_only_requested_logs() {
     liar.next_read().await.expect("a log");
     liar.line(2, 1, "of another node\n").await;
     assert_eq!(liar.next_read().await, None);
-    let (mut one, mut two) = (world.connect(1, subscription_id).await, world.connect(2, subscription_id).await);
+    let mut one = world.connect(1, subscription_id).await;
+    let mut two = world.connect(2, subscription_id).await;
     assert!(one.next_read().await.is_some() && two.next_read().await.is_some());
     one.end(1, "").await;
     two.end(2, "").await;

@@ -111,7 +111,8 @@ impl NodeStreams {
         let state = self.store.state();
         let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
         let hostname = hostname(&state, node);
-        let (id, (from_node_tx, from_node_rx)) = (StreamId::from_random(rand::random()), oneshot::channel());
+        let id = StreamId::from_random(rand::random());
+        let (from_node_tx, from_node_rx) = oneshot::channel();
         let stream = PendingStream { to_node, from_node_tx };
         self.pending.lock().expect("the lock is not poisoned").insert((node, id), stream);
         let _registration = Registration(self, (node, id));

@@ -24,7 +24,8 @@ impl StreamLink for FakeLink {
 
     /// Every node claims to have every image.
     fn find_image<'a>(&'a self, request: &'a ImageSearchRequest) -> BoxFuture<'a, ImageSearch> {
-        let (platform, time) = (swarm_types::Platform::default(), Timestamp::default());
+        let platform = swarm_types::Platform::default();
+        let time = Timestamp::default();
         let copy = ImageCopy { platform, has_name: true, is_in_registry: false, created_at: time, tagged_at: time };
         let source = |node: &NodeId| ImageSource { node: *node, hostname: String::new(), copy: copy.clone(), is_trusted: true };
         let mut search = ImageSearch { response_count: request.nodes.len(), ..ImageSearch::default() };
@@ -86,7 +87,8 @@ async fn a_failed_call_names_its_reason_and_leaves_nothing_behind() {
 
 #[test]
 fn names_and_ids_select_a_container() {
-    let (service, spec) = (ServiceId::from_random([1; 16]), SpecId::from_random([1; 16]));
+    let service = ServiceId::from_random([1; 16]);
+    let spec = SpecId::from_random([1; 16]);
     let id = |number: u8| TaskId::from_random([number; 16]);
     let mut objects = vec![
         Object::Node(Arc::new(swarm_fixtures::ready_node(node(1), "h1", Timestamp::default()))),

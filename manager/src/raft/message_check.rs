@@ -80,7 +80,8 @@ impl LogPosition {
 
     fn check_log_id(self, vote: &Vote<u64>, id: Option<LogId<u64>>) -> Result<(), ImpossibleMessage> {
         let Some(id) = id else { return Ok(()) };
-        let (known, term) = (self.last_index.unwrap_or(0), vote.leader_id().term);
+        let known = self.last_index.unwrap_or(0);
+        let term = vote.leader_id().term;
         if id.index > known.saturating_add(INDEXES_AHEAD_MAX) {
             return Err(ImpossibleMessage::Index { index: id.index, known });
         }

@@ -96,7 +96,8 @@ impl RaftNode {
     /// Adds the metrics of this member, its log and its snapshots. Blocks on the disk.
     pub(crate) fn add_metrics(&self, out: &mut Exposition) -> Result<(), SnapshotError> {
         let raft = self.raft.metrics().borrow().clone();
-        let (last, applied) = (raft.last_log_index.unwrap_or_default(), raft.last_applied.map_or(0, |id| id.index));
+        let last = raft.last_log_index.unwrap_or_default();
+        let applied = raft.last_applied.map_or(0, |id| id.index);
         out.add_gauge("raft_term", "The current term", raft.current_term);
         out.add_gauge("raft_last_log_index", "The index of the last entry in the log", last);
         out.add_gauge("raft_applied_index", "The index of the last applied entry", applied);

@@ -72,11 +72,13 @@ fn require_member(routes: &RaftRoutes, peer: &Peer, vote: &Vote<u64>) -> Result<
         return Ok(());
     }
     let forbidden = |text: String| Err(CallError::new(StatusCode::FORBIDDEN, text));
-    let (identity, store) = (caller(peer)?, routes.node.store());
+    let identity = caller(peer)?;
+    let store = routes.node.store();
     if authorization::role_in_state(&store, identity) != RoleInState::Manager {
         return forbidden(PermissionDenied::Demoted { node_id: identity.node_id.clone() }.to_string());
     }
-    let (sender, raft_id) = (node_of(identity)?, vote.leader_id().voted_for());
+    let sender = node_of(identity)?;
+    let raft_id = vote.leader_id().voted_for();
     let is_member = match known {
         Some(member) => member.node_id == sender,
         // The sender's removal may still be overwritten, and the sender may then lead.
@@ -198,8 +200,10 @@ pub async fn status(
     Msgpack(()): Msgpack<()>,
 ) -> Result<Msgpack<MemberStatus>, CallError> {
     require_raft_id(&routes, &to)?;
-    let (has_disk_space, log_end) = (routes.node.disk_space.check(WriteClass::Addition, 0).is_ok(), routes.node.log_end());
-    let (clock, has_clock_fault) = (Some(SystemTime::now()), routes.node.clock_fault().is_some());
+    let has_disk_space = routes.node.disk_space.check(WriteClass::Addition, 0).is_ok();
+    let log_end = routes.node.log_end();
+    let clock = Some(SystemTime::now());
+    let has_clock_fault = routes.node.clock_fault().is_some();
     let version = env!("CARGO_PKG_VERSION").to_owned();
     Ok(Msgpack(MemberStatus {
         node_id: routes.node_id,

@@ -59,14 +59,17 @@ impl RaftNode {
         let disk_space = DiskSpace::new(dir);
         let opening_snapshots = async {
             let snapshots = Arc::new(SnapshotStore::open_without_cleanup(dir, keys, NonZeroUsize::MIN)?);
-            let (store, disk_space) = (Arc::clone(&snapshots), disk_space.clone());
+            let store = Arc::clone(&snapshots);
+            let disk_space = disk_space.clone();
             let intact = blocking::run(move || StateMachine::load_intact(store, disk_space)).await;
             Ok::<_, OpenError>((snapshots, intact.map_err(|e| OpenError::Raft(e.to_string()))?))
         };
         // Both are slow with a large state, so they run concurrently.
         let (log, opened) = futures_util::future::join(opening_log, opening_snapshots).await;
         let mut log = log?;
-        let (log_status, log_usage, sync_time) = (log.status(), log.usage(), log.sync_time());
+        let log_status = log.status();
+        let log_usage = log.usage();
+        let sync_time = log.sync_time();
         let loading = async {
             let (snapshots, intact) = opened?;
             snapshots.remove_unfinished()?;
@@ -82,7 +85,8 @@ impl RaftNode {
                 return Err(error);
             }
         };
-        let (publisher, changes_since_snapshot) = (machine.publisher(), Arc::clone(&machine.changes_since_snapshot));
+        let publisher = machine.publisher();
+        let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
         let config = Config {
             cluster_name: "swarm".into(),
             heartbeat_interval: tuning.heartbeat_ms,
@@ -113,12 +117,14 @@ impl RaftNode {
         let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
         let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline);
-        let (is_transferring, (leadership_tx, leadership_rx)) = (Arc::default(), watch::channel(Leadership::None));
+        let is_transferring = Arc::default();
+        let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
         loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&is_transferring)));
         let (store, reads) =
             create_store(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&removal_hint), proposer);
         let rejected_snapshot_bytes = Arc::default();
-        let (is_suspended, may_campaign) = (Arc::default(), Arc::new(watch::Sender::new(true)));
+        let is_suspended = Arc::default();
+        let may_campaign = Arc::new(watch::Sender::new(true));
         let (clock_fault_tx, clock_fault) = watch::channel(None);
         let node = Self {
             raft,
@@ -156,7 +162,8 @@ async fn load_machine(
     log: &mut RaftLog<TypeConfig>,
 ) -> Result<StateMachine, OpenError> {
     let failed = |e: &dyn std::fmt::Display| OpenError::Raft(e.to_string());
-    let (range, disk_space) = (log.index_range(), disk_space.clone());
+    let range = log.index_range();
+    let disk_space = disk_space.clone();
     let machine = blocking::run(move || match intact {
         // The previous holder of the log may have written a newer snapshot meanwhile.
         Some(machine) if snapshots.is_newest(&machine.meta())? => Ok(machine),
@@ -171,6 +178,7 @@ async fn load_machine(
             log.truncate(last).await.map_err(|e| failed(&e))?;
         }
     }
-    let (purged, applied) = (log.last_purged().map_or(0, |l| l.index), machine.publisher().state().applied());
+    let purged = log.last_purged().map_or(0, |l| l.index);
+    let applied = machine.publisher().state().applied();
     if purged > applied { Err(OpenError::Gap { purged, snapshot: applied }) } else { Ok(machine) }
 }

@@ -68,7 +68,8 @@ impl StateMachine {
 
     fn new(state: State, meta: Meta, snapshots: Arc<SnapshotStore<TypeConfig>>, disk_space: DiskSpace) -> Self {
         let publisher = Arc::new(Publisher::new(state.clone()));
-        let (last_applied, membership) = (meta.last_log_id, meta.last_membership.clone());
+        let last_applied = meta.last_log_id;
+        let membership = meta.last_membership.clone();
         let loaded = Some(Snapshot { meta, snapshot: Box::new(StateSnapshot(state.clone())) });
         Self { state, last_applied, membership, publisher, snapshots, disk_space, loaded, changes_since_snapshot: Arc::default() }
     }
@@ -201,7 +202,10 @@ pub(super) async fn save(
 }
 
 async fn try_save(snapshots: &Arc<SnapshotStore<TypeConfig>>, meta: &Meta, state: &State, disk_space: &DiskSpace) -> Result<(), SaveError> {
-    let (snapshots, meta, state, disk_space) = (Arc::clone(snapshots), meta.clone(), state.clone(), disk_space.clone());
+    let snapshots = Arc::clone(snapshots);
+    let meta = meta.clone();
+    let state = state.clone();
+    let disk_space = disk_space.clone();
     let written = blocking::run(move || -> Result<(), SaveError> {
         if snapshots.is_newest(&meta)? {
             return Ok(());

@@ -151,7 +151,9 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
             }
             continue;
         };
-        let (is_locked, version, certs) = (desired.key.is_some(), desired.version, certs.clone());
+        let is_locked = desired.key.is_some();
+        let version = desired.version;
+        let certs = certs.clone();
         let written = crate::blocking::run(move || {
             let result = reseal(&mut keys, &desired, &certs, &mut has_new_key);
             (keys, has_new_key, result)

@@ -105,7 +105,8 @@ fn apply(state: &mut State, changes: Vec<Change>) -> Result<()> {
 /// Installs the state as the snapshot of a former leader, and waits until this manager has succeeded it.
 pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Result<()> {
     // No real member has the id zero.
-    let (term, former_leader) = (1, 0);
+    let term = 1;
+    let former_leader = 0;
     let last_log_id = Some(LogId::new(CommittedLeaderId::new(term, former_leader), state.applied()));
     let group = Membership::new(vec![BTreeSet::from([raft.raft_id])], BTreeMap::from([(raft.raft_id, member)]));
     let snapshot_id = format!("{term}-{}", state.applied());

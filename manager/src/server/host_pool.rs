@@ -103,7 +103,8 @@ mod tests {
     async fn many_hosts_keep_others_out_for_a_short_time() {
         // Connections of equal age are evicted in the order of a hash map, which differs between pools.
         for _ in 0..100 {
-            let (pool, start) = (HostPool::new(8), Instant::now());
+            let pool = HostPool::new(8);
+            let start = Instant::now();
             for n in 0..16 {
                 let mut lease = pool.lease(IpAddr::from([192, 0, 2, n])).await;
                 tokio::spawn(async move { lease.run(std::future::pending::<()>()).await });
@@ -114,7 +115,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_connections_keep_neither_their_own_host_nor_others_out() {
-        let (pool, host) = (HostPool::new(8), |n| IpAddr::from([192, 0, 2, n]));
+        let pool = HostPool::new(8);
+        let host = |n| IpAddr::from([192, 0, 2, n]);
         let start = Instant::now();
         let mut other = pool.lease(host(2)).await;
         let mut idle = tokio::task::JoinSet::new();

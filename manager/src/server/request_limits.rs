@@ -40,7 +40,8 @@ pub(super) async fn buffer_body(body: &mut Body, mut reservation: Option<&mut Re
     let bytes_max = if reservation.is_some() { NODE_MESSAGE_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
     let deadline = tokio::time::Instant::now() + BODY_TIMEOUT;
     let too_slow = |_| CallError::new(StatusCode::REQUEST_TIMEOUT, format!("the request did not end within {BODY_TIMEOUT:?}"));
-    let (mut chunks, mut bytes) = (std::mem::take(body).into_data_stream(), Vec::new());
+    let mut chunks = std::mem::take(body).into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = tokio::time::timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
         let chunk = chunk.map_err(|error| CallError::new(StatusCode::BAD_REQUEST, error.to_string()))?;
         if bytes.len() + chunk.len() > bytes_max {

@@ -144,7 +144,8 @@ impl Caller {
     fn peers(self, world: &World) -> Peers {
         use swarm_pki::Role::{Manager, Worker};
         let now = SystemTime::now();
-        let (root, cluster) = (&world.root, world.cluster_id);
+        let root = &world.root;
+        let cluster = world.cluster_id;
         let made = match self {
             Self::None => return Peers::new(Arc::new(swarm_pki::client_config_ca(root.roots()))),
             Self::Worker => credentials(root, id(2), Worker, cluster, now),
@@ -249,7 +250,8 @@ async fn no_raft_message_of_a_node_stops_the_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_leader_learns_of_the_higher_vote() {
     let world = world().await;
-    let (vote, entries) = (Vote::new_committed(0, 8), vec![]);
+    let vote = Vote::new_committed(0, 8);
+    let entries = vec![];
     let heartbeat = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries, leader_commit: None };
     type RaftResult = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
     let response = Caller::DemotedManager
@@ -303,7 +305,8 @@ async fn a_message_for_a_former_member_is_refused() {
 
 /// An entry that stores a config of so many bytes.
 fn entry_with(payload_bytes: usize) -> Entry<TypeConfig> {
-    let (at, spec) = (Timestamp::default(), PayloadSpec { data: vec![0; payload_bytes].into(), ..PayloadSpec::default() });
+    let at = Timestamp::default();
+    let spec = PayloadSpec { data: vec![0; payload_bytes].into(), ..PayloadSpec::default() };
     let config = Config { id: ConfigId::from_random([1; 16]), version: Version::default(), created_at: at, updated_at: at, spec };
     let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![Change::create(Object::Config(Arc::new(config)))] };
     // Deserializing bypasses the size limit.

@@ -72,7 +72,8 @@ fn prometheus(cluster: &Cluster) -> Result<()> {
     };
     let mut jobs = ["tasks", "services", "nodes"].map(|role| job(role, "dockerswarm_sd_configs", json!({"role": role}))).to_vec();
     jobs.push(job("containers", "docker_sd_configs", json!({"filters": [{"name": "is-task", "values": ["true"]}]})));
-    let (host, socket) = (cluster.host(1), cluster.agent(1).socket());
+    let host = cluster.host(1);
+    let socket = cluster.agent(1).socket();
     let config = host.dir().join("prometheus.yml");
     fs::write(&config, json!({"scrape_configs": jobs}).to_string())?;
     let mounts = format!("--volume {}:/docker.sock --volume {}:/config.yml", socket.display(), config.display());

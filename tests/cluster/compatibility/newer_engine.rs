@@ -149,7 +149,8 @@ fn the_mesh_reaches_both_engines(cluster: &Cluster) -> Result<()> {
 fn containers_are_tasks(cluster: &Cluster) -> Result<()> {
     for number in [1, 2] {
         let names = |filter| cluster.docker(number, &["ps", "--all", "--filter", filter, "--format", "{{.Names}}"])?.ok();
-        let (tasks, others) = (names("is-task=true")?, names("is-task=false")?);
+        let tasks = names("is-task=true")?;
+        let others = names("is-task=false")?;
         ensure!(tasks.contains("web.") && !others.contains("web."), "tasks: {tasks}; others: {others}");
         for path in ["/containers/json", "/system/df?verbose=1"] {
             let shown = cluster.api(number, &Request::get(path))?.ok()?;

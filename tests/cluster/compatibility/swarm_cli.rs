@@ -31,7 +31,8 @@ fn swarm_on(cluster: &Cluster, host: u8, line: &str) -> Result<Output> {
 fn engine_in_swarm_mode_is_rejected(cluster: &Cluster) -> Result<()> {
     expect_failure(cluster, "node ls", 1, "Use \"swarm init\" or \"swarm join\"")?;
     cluster.init(1)?;
-    let (host, token) = (cluster.host(2), cluster.join_token(Role::Worker)?.1);
+    let host = cluster.host(2);
+    let token = cluster.join_token(Role::Worker)?.1;
     host.docker(&["swarm", "init", "--advertise-addr", &host.ip().to_string()])?.ok()?;
     let leave = format!("docker --host {} swarm leave --force", host.docker_url());
     for line in [format!("init --advertise-addr {}", host.ip()), format!("join --token {token} {}:2377", cluster.host(1).ip())] {
@@ -63,7 +64,8 @@ pub(crate) fn host_commands(cluster: &Cluster, host: u8) -> Result<()> {
         "inspect --format {{.ID}}{{.State.Status}} writer",
         &format!("inspect --format {{{{.Id}}}} {BUSYBOX}"),
     ] {
-        let (ours, dockers) = (run(line)?.ok()?, cluster.docker(host, &line.split(' ').collect::<Vec<_>>())?.ok()?);
+        let ours = run(line)?.ok()?;
+        let dockers = cluster.docker(host, &line.split(' ').collect::<Vec<_>>())?.ok()?;
         ensure!(ours == dockers, "{line}: {ours:?}, but docker prints {dockers:?}");
     }
     // The engine omits volumes that have mount options.

@@ -38,7 +38,8 @@ impl Setup {
     /// Returns everything in the cluster that a request could change.
     fn contents(&self) -> Result<Value> {
         let get = |path: &str| self.cluster.api(1, &Request::get(path))?.json();
-        let (mut nodes, mut tasks) = (get("/nodes")?, get("/tasks")?);
+        let mut nodes = get("/nodes")?;
+        let mut tasks = get("/tasks")?;
         for object in nodes.as_array_mut().into_iter().chain(tasks.as_array_mut()).flatten() {
             // These fields also change without a request.
             for field in ["Status", "Version", "UpdatedAt"] {

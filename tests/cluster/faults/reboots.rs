@@ -171,7 +171,8 @@ fn wait_for_current_socket(cluster: &Cluster, container: &str) -> Result<()> {
 fn dockerd_does_not_wait_for_a_stopped_agent(hosts: &Hosts) -> Result<()> {
     let cluster = &hosts.cluster;
     on_both_hosts(|number| {
-        let (host, agent) = (cluster.host(number), cluster.agent(number));
+        let host = cluster.host(number);
+        let agent = cluster.agent(number);
         host.sh("rm /run/docker/plugins/sw*.sock")?.ok()?;
         cluster.until("a new driver socket", TIMEOUT, || host.sh("test -S /run/docker/plugins/sw*.sock")?.ok())?;
         agent.stop()?;

@@ -220,7 +220,8 @@ fn expect_exact_network_state(cluster: &Cluster, number: u8, containers: &[TaskC
             let lines = routes.iter().filter(|line| line.contains(kind) && !line.starts_with("default") && !line.starts_with("169.254."));
             lines.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect()
         };
-        let (links, remote_routes) = (to(" dev t"), to(" dev vx0"));
+        let links = to(" dev t");
+        let remote_routes = to(" dev vx0");
         ensure!(
             links == *here && remote_routes == *elsewhere,
             "network {network} leads to {links:?} here, not {here:?}, and {remote_routes:?}, not {elsewhere:?}"

@@ -42,7 +42,8 @@ fn set_up() -> Result<Cluster> {
 }
 
 fn without_loss(cluster: &Cluster, prefix: &str, change: fn(&Cluster, &WriteRecorder) -> Result<()>) -> Result<()> {
-    let (containers, writes) = (task_containers_on(cluster, 1..=WORKER)?, WriteRecorder::default());
+    let containers = task_containers_on(cluster, 1..=WORKER)?;
+    let writes = WriteRecorder::default();
     writes.during(cluster, prefix, || change(cluster, &writes))?;
     println!("{prefix}: {} writes, longest gap {:.1?}", writes.names().len(), writes.longest_gap());
     let lost = &writes.names() - &config_names(cluster, 1)?;

@@ -388,10 +388,12 @@ fn the_root_is_replaced(cluster: &Cluster) -> Result<()> {
 fn rotation_to_a_custom_root_survives_failover(cluster: &Cluster) -> Result<()> {
     let own = RootCa::create(std::time::SystemTime::now())?;
     let directory = cluster.host(1).run_dir();
-    let (cert, key) = (directory.join("own.pem"), directory.join("own.key"));
+    let cert = directory.join("own.pem");
+    let key = directory.join("own.key");
     fs::write(&cert, own.cert_pem())?;
     fs::write(&key, own.key_pem().as_bytes())?;
-    let (cert, key) = (cert.to_str().context("a path")?, key.to_str().context("a path")?);
+    let cert = cert.to_str().context("a path")?;
+    let key = key.to_str().context("a path")?;
     // A node that is down blocks the rotation.
     cluster.agent(4).stop()?;
     cluster.docker(1, &["swarm", "ca", "--rotate", "--detach", "--ca-cert", cert, "--ca-key", key])?.ok()?;

@@ -158,7 +158,8 @@ fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
 fn an_unreachable_manager_is_demoted(cluster: &Cluster) -> Result<()> {
     let leader_host = leader(cluster)?;
     let mut others = (1..=3).filter(|number| *number != leader_host);
-    let (stays, gone) = (others.next().context("no other manager")?, others.next().context("no other manager")?);
+    let stays = others.next().context("no other manager")?;
+    let gone = others.next().context("no other manager")?;
     let manager = cluster.agent(gone).manager().context("no manager")?;
     // The agent dies first, so that it cannot restart the manager.
     cluster.agent(gone).kill()?;

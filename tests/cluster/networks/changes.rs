@@ -216,7 +216,9 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
          grep -q ' 200 ' && echo good || echo bad; done > /tmp/answers; touch /tmp/done"
     );
     cluster.host(client.host).docker(&["exec", "--detach", &client.id()?, "sh", "-c", &script])?.ok()?;
-    let (stop, good, bad) = (AtomicBool::new(false), AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let stop = AtomicBool::new(false);
+    let good = AtomicUsize::new(0);
+    let bad = Mutex::new(Vec::new());
     let send_requests = |host: u8| {
         while !stop.load(Ordering::Relaxed) {
             match responder_via(cluster, host) {
@@ -238,8 +240,10 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
     cluster.until("the client in the container ends", TIMEOUT, || client.exec(cluster, &["cat", "/tmp/done"]))?;
     worked?;
     let responses = client.exec(cluster, &["cat", "/tmp/answers"])?;
-    let (inside, failed) = (responses.lines().filter(|l| *l == "good").count(), responses.lines().filter(|l| *l == "bad").count());
-    let (good, bad) = (good.into_inner(), bad.into_inner().map_err(|_| anyhow!("a client panicked"))?);
+    let inside = responses.lines().filter(|l| *l == "good").count();
+    let failed = responses.lines().filter(|l| *l == "bad").count();
+    let good = good.into_inner();
+    let bad = bad.into_inner().map_err(|_| anyhow!("a client panicked"))?;
     println!("{good} requests from outside and {inside} from a container succeeded");
     ensure!(
         bad.is_empty() && failed == 0,
@@ -312,7 +316,8 @@ fn expect_vips_in_kernels(cluster: &Cluster) -> Result<()> {
                 format!("ip -n {namespace} -4 -o address show dev lo | sed 's,.* inet \\([0-9.]*\\)/.*,\\1,' | grep '^10[.]99[.]' || true");
             found.extend(host.sh(&list)?.lines()?);
         }
-        let (missing, extra) = (expected.difference(&found).count(), found.difference(&expected).count());
+        let missing = expected.difference(&found).count();
+        let extra = found.difference(&expected).count();
         ensure!(missing + extra == 0, "{} lacks {missing} addresses and has {extra} too many", host.name());
     }
     Ok(())

@@ -103,7 +103,8 @@ fn vni(cluster: &Cluster, network: &str) -> Result<u32> {
 
 /// Counts packets since the previous call: plain VXLAN packets of `network`, WireGuard packets, and packets with the marker.
 fn count_packets(cluster: &Cluster, wire: &Capture, network: &str) -> Result<(usize, usize, usize)> {
-    let (frames, vni) = (wire.frames()?, vni(cluster, network)?);
+    let frames = wire.frames()?;
+    let vni = vni(cluster, network)?;
     let count = |is: &dyn Fn(&swarm_testkit::Frame) -> bool| frames.iter().filter(|frame| is(frame)).count();
     Ok((
         count(&|frame| frame.vni(VXLAN_PORT) == Some(vni)),

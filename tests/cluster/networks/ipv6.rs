@@ -86,7 +86,8 @@ fn networks_are_shown(cluster: &Cluster) -> Result<()> {
 fn expect_reachable(cluster: &Cluster, from: &Endpoint, to: &Endpoint) -> Result<()> {
     let by =
         |address: IpAddr| get_from(cluster, from, address, PORT, "/cgi-bin/client").with_context(|| format!("from {from:?} to {to:?}"));
-    let (v4, v6) = (by(to.addresses[0].into())?, by(to.ipv6[0].into())?);
+    let v4 = by(to.addresses[0].into())?;
+    let v6 = by(to.ipv6[0].into())?;
     ensure!(v4 == from.addresses[0].to_string() && v6 == from.ipv6[0].to_string(), "{to:?} saw {v4} and {v6}, not {from:?}");
     Ok(())
 }
@@ -127,7 +128,8 @@ fn names_resolve(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_vip_balances_load(cluster: &Cluster) -> Result<()> {
-    let (vip, web) = (service_vip(cluster, "web")?, task_endpoints(cluster, "web")?);
+    let vip = service_vip(cluster, "web")?;
+    let web = task_endpoints(cluster, "web")?;
     cluster.until("responses from all six tasks", TIMEOUT, || {
         let names = (0..12).map(|_| get_from(cluster, &web[0], vip.into(), PORT, "/")).collect::<Result<BTreeSet<_>>>()?;
         ensure!(names.len() == 6, "{names:?}");
@@ -159,7 +161,8 @@ fn containers_attach(cluster: &Cluster) -> Result<()> {
 }
 
 fn the_mesh_preserves_client_addresses(cluster: &Cluster) -> Result<()> {
-    let (outside, outside_v4) = (cluster.testbed().outside_ipv6().to_string(), cluster.testbed().outside_address().to_string());
+    let outside = cluster.testbed().outside_ipv6().to_string();
+    let outside_v4 = cluster.testbed().outside_address().to_string();
     for host in cluster.testbed().hosts() {
         for (at, client) in [(IpAddr::from(host.ipv6()), &outside), (host.ip().into(), &outside_v4)] {
             for _ in 0..2 {

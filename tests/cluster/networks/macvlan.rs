@@ -50,7 +50,8 @@ fn tasks_serve_all_networks(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name bridged --network bridge --publish 8091:8080 {WEB_1}"))?;
     for task in cluster.wait_running("web", 2, TIMEOUT)? {
         let task = inspect(cluster, &task)?;
-        let (own, host) = (lan_address(cluster, task.host, 0), cluster.host(task.host).ip());
+        let own = lan_address(cluster, task.host, 0);
+        let host = cluster.host(task.host).ip();
         cluster.until("responses on the LAN and through the mesh", TIMEOUT, || {
             // The mesh alternates between the two tasks.
             for address in [(own, 8080), (host, 8090), (host, 8090), (host, 8091)] {
@@ -77,7 +78,8 @@ fn expect_fixed_address(cluster: &Cluster) -> Result<()> {
 fn worker_runs_containers(cluster: &Cluster) -> Result<()> {
     for line in ["network ls --filter driver=macvlan --filter scope=swarm", "network inspect campus -f {{.Id}}{{.Options}}{{.ConfigFrom}}"]
     {
-        let (manager, worker) = (docker(cluster, 1, line)?, docker(cluster, 2, line)?);
+        let manager = docker(cluster, 1, line)?;
+        let worker = docker(cluster, 2, line)?;
         ensure!(manager == worker, "{manager} differs from {worker}");
     }
     expect_fixed_address(cluster)?;

@@ -152,7 +152,8 @@ fn names_resolve(cluster: &Cluster) -> Result<()> {
 fn two_networks(cluster: &Cluster) -> Result<()> {
     let both = one_endpoint(cluster, "both")?;
     ensure!(both.addresses.len() == 2, "{both:?}");
-    let (web, lone) = (task_endpoints(cluster, "web")?, one_endpoint(cluster, "lone")?);
+    let web = task_endpoints(cluster, "web")?;
+    let lone = one_endpoint(cluster, "lone")?;
     expect_reachable(cluster, &[both], &web)?;
     expect_reachable(cluster, &[one_endpoint(cluster, "both")?], &[lone])
 }

@@ -244,7 +244,8 @@ fn one_node_pulls(cluster: &Cluster) -> Result<()> {
     let registry = Registry::start(cluster)?;
     registry.push_images(cluster)?;
     build(cluster, 2, "pushed", 1)?;
-    let (image, login) = (registry::image(cluster, "shared"), cluster.host(1).dir().join("login"));
+    let image = registry::image(cluster, "shared");
+    let login = cluster.host(1).dir().join("login");
     let script = format!("$DOCKER tag pushed {image}; $DOCKER --config {} push {image}; $DOCKER rmi pushed {image}", login.display());
     sh(cluster, 2, &script)?.ok()?;
     swarm_stdout(cluster, "update --share-pulled-images=on")?;

@@ -168,7 +168,8 @@ fn without_credentials(cluster: &Cluster) -> Result<()> {
 }
 
 fn with_our_client(cluster: &Cluster) -> Result<()> {
-    let (first, second) = (image(cluster, "1"), image(cluster, "2"));
+    let first = image(cluster, "1");
+    let second = image(cluster, "2");
     with_login(cluster, &format!("service create --name ours --with-registry-auth {ON_WORKER} {first}"))?.ok()?;
     cluster.wait_running("ours", 1, TIMEOUT)?;
     let is_pinned = || -> Result<()> {
@@ -207,7 +208,8 @@ fn with_the_docker_client(cluster: &Cluster) -> Result<()> {
     // The agent pins for the client that does not, also after the tag has moved.
     let stored_image =
         || Ok::<_, anyhow::Error>(text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default());
-    let (moving, mut digests) = (self::image(cluster, "moving"), Vec::new());
+    let moving = self::image(cluster, "moving");
+    let mut digests = Vec::new();
     for build in [SLEEP, swarm_testkit::WEB_1] {
         cluster
             .host(1)

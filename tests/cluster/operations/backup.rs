@@ -108,7 +108,8 @@ fn objects(cluster: &Cluster, number: u8) -> Result<Value> {
 }
 
 fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
-    let (expected, containers) = (objects(cluster, 1)?, task_containers_on(cluster, [WORKER])?);
+    let expected = objects(cluster, 1)?;
+    let containers = task_containers_on(cluster, [WORKER])?;
     let token = swarm_stdout(cluster, "join-token --quiet worker")?;
     let writes = WriteRecorder::default();
     let acknowledged = writes.during(cluster, "write", || {

@@ -54,7 +54,8 @@ fn missing_nft_is_reported(cluster: &Cluster) -> Result<()> {
 }
 
 fn join_reports_its_paths(cluster: &Cluster) -> Result<()> {
-    let (manager, (_, token)) = (cluster.host(1), cluster.join_token(Role::Worker)?);
+    let manager = cluster.host(1);
+    let (_, token) = cluster.join_token(Role::Worker)?;
     manager.sh("iptables -A INPUT -p udp --dport 51820 -j REJECT && iptables -A INPUT -p udp -m length --length 1401: -j DROP")?.ok()?;
     let texts = [
         format!("WARNING: h2: wireguard-path: encrypted networks cannot reach h1 ({}) on UDP 51820. Open UDP 51820", manager.ip()),
@@ -66,7 +67,8 @@ fn join_reports_its_paths(cluster: &Cluster) -> Result<()> {
         if join.status.success() && texts.iter().all(|text| join.stderr.contains(text)) {
             return Ok(());
         }
-        let (left, removed) = (cluster.swarm(2, &["leave", "--force"])?, cluster.swarm(1, &["node", "rm", "--force", "h2"])?);
+        let left = cluster.swarm(2, &["leave", "--force"])?;
+        let removed = cluster.swarm(1, &["node", "rm", "--force", "h2"])?;
         bail!("expected {texts:?}: {join}\n{left}\n{removed}")
     })?;
     manager.sh("iptables -F INPUT")?.ok()?;
@@ -96,8 +98,10 @@ fn closed_ports_are_reported(cluster: &Cluster) -> Result<()> {
     cluster.host(2).sh("iptables -A INPUT -p udp -m conntrack ! --ctstate ESTABLISHED -j DROP")?.ok()?;
     cluster.wait_ready(1, 1)?;
     let failure = |networks, port| format!("{networks} networks cannot reach h2 ({}) on UDP {port}", cluster.host(2).ip());
-    let (vxlan, wireguard) = (failure("overlay", 4789), failure("encrypted", 51_820));
-    let (vxlan_error, wireguard_error) = (format!("ERROR: h1: vxlan-path: {vxlan}"), format!("ERROR: h1: wireguard-path: {wireguard}"));
+    let vxlan = failure("overlay", 4789);
+    let wireguard = failure("encrypted", 51_820);
+    let vxlan_error = format!("ERROR: h1: vxlan-path: {vxlan}");
+    let wireguard_error = format!("ERROR: h1: wireguard-path: {wireguard}");
     expect_findings(
         cluster,
         1,

@@ -24,7 +24,8 @@ fn backups_are_restored(cluster: &Cluster) -> Result<()> {
         for name in ["backup", "passphrase"] {
             fs::copy(golden.path(name), host.dir().join(name))?;
         }
-        let (dir, ip) = (host.dir().display(), host.ip());
+        let dir = host.dir().display();
+        let ip = host.ip();
         swarm_stdout(cluster, &format!("restore --passphrase-file '{dir}/passphrase' --advertise-addr {ip} '{dir}/backup'"))?;
         // Nodes and tasks change as soon as the restored cluster runs.
         for kind in ["swarm", "services", "networks", "secrets", "configs"] {

@@ -139,7 +139,8 @@ fn port_serves_only_metrics(cluster: &Cluster) -> Result<()> {
 
 fn socket_serves_metrics(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
-    let (config, socket) = (host.dir().join("second.toml"), host.run_dir().join("metrics.sock"));
+    let config = host.dir().join("second.toml");
+    let socket = host.run_dir().join("metrics.sock");
     fs::write(&config, format!("metrics-addr = 'unix://{}'", socket.display()))?;
     let extra_args = vec![format!("--config={}", config.display())];
     let agent = AgentProcess::start(host, AgentOptions { name: "second".into(), extra_args, ..AgentOptions::default() })?;

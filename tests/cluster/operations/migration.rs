@@ -18,7 +18,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::up(3)?;
     load_image(&cluster, "vote")?;
-    let (manager, address) = (cluster.host(1), cluster.host(1).ip().to_string());
+    let manager = cluster.host(1);
+    let address = cluster.host(1).ip().to_string();
     manager.docker(&["swarm", "init", "--advertise-addr", &address])?.ok()?;
     let token = manager.docker(&["swarm", "join-token", "--quiet", "worker"])?.ok()?;
     for number in [2, 3] {

@@ -53,7 +53,8 @@ fn copy_build(variable: &str, destination: &Path) -> Result<()> {
     let source = env::var_os(variable).map_or_else(bin_dir, |dir| Ok(dir.into()))?;
     fs::create_dir(destination)?;
     for program in ["swarm-agent", "swarm-manager"] {
-        let (from, to) = (source.join(program), destination.join(program));
+        let from = source.join(program);
+        let to = destination.join(program);
         fs::copy(&from, to).with_context(|| format!("could not copy {}", from.display()))?;
     }
     Ok(())
@@ -77,7 +78,8 @@ fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
 
 fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     let manager_pids = || Vec::from_iter((1..=MANAGERS).map(|number| cluster.agent(number).manager().map(|manager| manager.pid)));
-    let (before, containers) = (manager_pids(), task_containers_on(cluster, 1..=HOSTS)?);
+    let before = manager_pids();
+    let containers = task_containers_on(cluster, 1..=HOSTS)?;
     // A package manager renames the new program over the old one.
     let program = cluster.testbed().dir().join(NEW_BUILD).join("swarm-manager");
     fs::copy(&program, program.with_extension("new"))?;
@@ -107,7 +109,8 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
 }
 
 fn clean_up_keeps_the_membership(cluster: &Cluster) -> Result<()> {
-    let (agent, host) = (cluster.agent(2), cluster.host(2));
+    let agent = cluster.agent(2);
+    let host = cluster.host(2);
     let clean_up = || {
         let mut command = agent.command()?;
         command.arg("--clean-up");
@@ -159,7 +162,8 @@ fn upgrade_hosts(cluster: &Cluster, recorder: &WriteRecorder) -> Result<()> {
 }
 
 fn upgrade_agent(cluster: &Cluster, number: u8) -> Result<()> {
-    let (agent, link) = (cluster.agent(number), cluster.host(number).dir().join(INSTALLED_BUILD));
+    let agent = cluster.agent(number);
+    let link = cluster.host(number).dir().join(INSTALLED_BUILD);
     expect_build(agent.process(), OLD_BUILD)?;
     fs::remove_file(&link)?;
     symlink(cluster.testbed().dir().join(NEW_BUILD), &link)?;

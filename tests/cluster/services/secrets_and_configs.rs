@@ -135,7 +135,8 @@ fn only_the_task_reads_its_files(cluster: &Cluster) -> Result<()> {
     )?;
     let source = wait_for_container(cluster, "source")?;
     source.exec(cluster, &["touch", "/data/file"])?;
-    let (id, host) = (source.id()?, cluster.host(source.host));
+    let id = source.id()?;
+    let host = cluster.host(source.host);
     let sh = |script: String| run(crate::one_host::remote_access::shell(cluster, source.host, &script)?);
     let sidecar = format!("$DOCKER run --rm --network none --volumes-from {id}:ro {BUSYBOX} sh -c");
     expect_stdout(sh(format!("{sidecar} 'exec 2>/dev/null; touch /data/new; ls /data /plain /run/secrets || true'"))?, "/data:\nfile")?;

@@ -93,7 +93,8 @@ impl fmt::Display for Fault {
 impl Fault {
     /// Draws a fault that applies to this host.
     pub(super) fn draw(rng: &mut SeededRng, host: u8, managers: u8) -> Self {
-        let (slow, wrong) = (FaultKind::DiskSlow(rng.duration(130..=2_000)), FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS)));
+        let slow = FaultKind::DiskSlow(rng.duration(130..=2_000));
+        let wrong = FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS));
         let mut kinds = vec![FaultKind::AgentKilled, FaultKind::AgentTerminated, FaultKind::Partition, FaultKind::DiskFull, slow, wrong];
         if host <= managers {
             kinds.extend(MANAGER_FAULTS);

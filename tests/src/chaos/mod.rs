@@ -52,10 +52,13 @@ pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()>
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
     cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
     progress(&format!("writing through {MANAGERS} managers until {duration:?} are over"));
-    let (stop, recorder) = (AtomicBool::new(false), WriteRecorder::default());
+    let stop = AtomicBool::new(false);
+    let recorder = WriteRecorder::default();
     let broken = thread::scope(|scope| {
         for through in 1..=MANAGERS {
-            let (cluster, recorder, stop) = (&cluster, &recorder, &stop);
+            let cluster = &cluster;
+            let recorder = &recorder;
+            let stop = &stop;
             scope.spawn(move || recorder.write(cluster, through, stop));
         }
         let watchers: Vec<_> = cluster.testbed().hosts().iter().map(|host| scope.spawn(|| slots::watch(host, &stop))).collect();
@@ -66,7 +69,9 @@ pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()>
     });
     let checked = broken.and_then(|faults| {
         let acknowledged = recorder.acknowledged();
-        let (count, unknown, gap) = (acknowledged.len(), recorder.unknown(), recorder.longest_gap());
+        let count = acknowledged.len();
+        let unknown = recorder.unknown();
+        let gap = recorder.longest_gap();
         progress(&format!("{faults} faults; {count} writes acknowledged, {unknown} not; the longest time without one was {gap:.1?}"));
         ensure!(count > 0, "nothing was written");
         check(&cluster, &acknowledged, &progress)

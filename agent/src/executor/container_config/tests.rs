@@ -47,7 +47,8 @@ fn generic_resources_become_environment_variables() {
 
 #[test]
 fn templates_know_service_node_and_task() {
-    let (id, service) = (task(3).id, ServiceId::from_random([3; 16]));
+    let id = task(3).id;
+    let service = ServiceId::from_random([3; 16]);
     let spec = ContainerSpec {
         env: vec![
             "A={{.Service.Name}}/{{.Service.ID}}/{{.Service.Labels.tier}}".into(),

@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn only_this_agent_s_containers_belong_to_a_former_node() {
-        let (current, former) = (NodeId::from_random([1; 16]), NodeId::from_random([2; 16]));
+        let current = NodeId::from_random([1; 16]);
+        let former = NodeId::from_random([2; 16]);
         for (case, name, creator, node, expected) in [
             ("former node", "/db.1.a", Some("sw1/db.1.a"), former, true),
             ("current node", "/db.1.a", Some("sw1/db.1.a"), current, false),

@@ -275,7 +275,8 @@ fn ulimit(limit: &swarm_types::Ulimit) -> ResourcesUlimits {
 /// Converts `IP name…` to `name:IP`. Like Docker, it uses only the first name.
 fn extra_host(line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
-    let (ip, name) = (words.next()?, words.next()?);
+    let ip = words.next()?;
+    let name = words.next()?;
     Some(format!("{name}:{ip}"))
 }
 

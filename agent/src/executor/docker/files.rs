@@ -108,7 +108,8 @@ impl TaskFiles {
 
     /// Writes or replaces the files of a task, and returns their bind mounts.
     pub(super) async fn write(&self, task: TaskId, files: &[TaskFile]) -> Result<Vec<Mount>, ExecutorError> {
-        let (files, starts) = (files.to_vec(), Arc::clone(&self.starts));
+        let files = files.to_vec();
+        let starts = Arc::clone(&self.starts);
         let writing = move |root: &Path, written: &mut BTreeSet<TaskId>| {
             written.insert(task);
             write_all(root, task, &files, &starts)

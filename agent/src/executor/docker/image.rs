@@ -177,7 +177,8 @@ impl ImagePuller {
             }
             .unwrap_or_else(|| {
                 let idle_timeout = if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
-                let (client, engine) = (client.clone(), engine.clone());
+                let client = client.clone();
+                let engine = engine.clone();
                 let pull: Pull = self.metrics.clone().measure(pull(client, engine, key.clone(), idle_timeout)).boxed().shared();
                 if let Some(weak) = pull.downgrade() {
                     pulls.insert(key.clone(), PullState::InProgress(weak));

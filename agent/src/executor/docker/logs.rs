@@ -91,7 +91,10 @@ fn query(options: &LogOptions) -> String {
     let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let nanos = options.since.as_nanos();
     let since = if nanos <= 0 { String::new() } else { format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000) };
-    let (follow, stdout, stderr, details) = (flag(follow), flag(stdout), flag(stderr), flag(details));
+    let follow = flag(follow);
+    let stdout = flag(stdout);
+    let stderr = flag(stderr);
+    let details = flag(details);
     format!("timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}")
 }
 
@@ -272,7 +275,8 @@ mod tests {
     fn log(options: LogOptions) -> (DuplexStream, LogStream) {
         let (engine, socket) = tokio::io::duplex(1 << 20);
         let client = EngineClient::new("unix:///nonexistent/docker.sock").expect("an address");
-        let (raw, chunk) = (BytesMut::new(), BytesMut::new());
+        let raw = BytesMut::new();
+        let chunk = BytesMut::new();
         (engine, LogStream { client, id: ContainerId::new("c"), options, socket: Box::new(socket), raw, chunk, is_eof: false })
     }
 
@@ -293,7 +297,8 @@ mod tests {
     #[tokio::test]
     async fn chunks_hold_complete_entries() {
         let (mut engine, mut log) = log(options(false));
-        let (first, second) = (entry(1, &format!("{TIME} a\n")), entry(2, &format!("{TIME} b\n")));
+        let first = entry(1, &format!("{TIME} a\n"));
+        let second = entry(2, &format!("{TIME} b\n"));
         engine.write_all(&[&first[..], &second[..5]].concat()).await.unwrap();
         assert_eq!(log.next().await.unwrap().unwrap(), first);
         engine.write_all(&second[5..]).await.unwrap();
@@ -322,7 +327,8 @@ mod tests {
     #[tokio::test]
     async fn tty_output_is_split_where_the_engine_split_it() {
         let (mut engine, mut log) = log(options(true));
-        let (long, line) = (format!("{TIME} {}", "x".repeat(TTY_CUT_BYTES)), format!("{TIME} a b\r\n"));
+        let long = format!("{TIME} {}", "x".repeat(TTY_CUT_BYTES));
+        let line = format!("{TIME} a b\r\n");
         engine.write_all([&line[..], &long, &line, &long[..200]].concat().as_bytes()).await.unwrap();
         drop(engine);
         let chunk = log.next().await.unwrap().unwrap();
@@ -350,7 +356,8 @@ mod tests {
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
         let executor = DockerExecutor::connect(&address, "sw", dir.path()).unwrap();
-        let (id, follow) = (ContainerId::new("c"), LogOptions { follow: true, ..options(false) });
+        let id = ContainerId::new("c");
+        let follow = LogOptions { follow: true, ..options(false) };
         let read = async { executor.logs(&id, &follow).await.unwrap().count().await };
         let start = async {
             requested_rx.wait_for(|requested| *requested).await.unwrap();

@@ -440,7 +440,8 @@ async fn create_from_image(
     config: &ContainerConfig,
     mut body: ContainerCreateBody,
 ) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {
-    let (docker, options) = (engine.slow_client(OPERATION_TIMEOUT), CreateContainerOptionsBuilder::new().name(&config.name).build());
+    let docker = engine.slow_client(OPERATION_TIMEOUT);
+    let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
     let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
     let created = docker.create_container(Some(options.clone()), body.clone()).await;
     let copy = if is_missing(&created) { images.reference_of_copy(&config.spec.image).await? } else { None };
@@ -532,7 +533,8 @@ mod tests {
             _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
         });
         let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
-        let (slow, other) = (ContainerId::new("slow"), ContainerId::new("other"));
+        let slow = ContainerId::new("slow");
+        let other = ContainerId::new("other");
         let stops = (0..CONCURRENT_STOPS_MAX).map(|_| executor.stop(&slow, Duration::from_secs(600)));
         let others = async {
             requests_rx.wait_for(|count| *count == CONCURRENT_STOPS_MAX).await.expect("the engine lives");

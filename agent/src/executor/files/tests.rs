@@ -19,7 +19,8 @@ fn at(name: &str) -> FileTarget {
 
 /// Builds the files of a secret `key` and a config `settings`. `golang` makes the config a template.
 fn build_files(secret: FileTarget, config: FileTarget, text: &str, golang: bool) -> Result<Vec<TaskFile>, FilesError> {
-    let (secret_id, config_id) = (SecretId::from_random([5; 16]), ConfigId::from_random([6; 16]));
+    let secret_id = SecretId::from_random([5; 16]);
+    let config_id = ConfigId::from_random([6; 16]);
     let spec = ContainerSpec {
         image: "busybox".into(),
         env: vec!["COLOUR=red".into()],

@@ -155,7 +155,8 @@ impl NodeClient {
     ) -> Result<(), ApiError> {
         let Some(operation) = operation else { return Ok(()) };
         attributes.extend([("operation".to_owned(), operation.to_owned()), ("client".to_owned(), caller.name().to_owned())]);
-        let (container_id, container_name) = (container.container_id.clone(), container.container_name.clone());
+        let container_id = container.container_id.clone();
+        let container_name = container.container_name.clone();
         self.call_manager(paths::INTERNAL_ACCESS_RECORD, &AccessRecord { node: container.node, container_id, container_name, attributes })
             .await
     }

@@ -161,8 +161,11 @@ mod tests {
 
     #[test]
     fn data_never_depends_on_the_load() {
-        let (path, volume, both) = (["/srv/:/d"].as_slice(), ["db:/d"].as_slice(), ["db:/d", "/srv:/e"].as_slice());
-        let (all, workers) = ([1, 2, 3].as_slice(), [2, 3].as_slice());
+        let path = ["/srv/:/d"].as_slice();
+        let volume = ["db:/d"].as_slice();
+        let both = ["db:/d", "/srv:/e"].as_slice();
+        let all = [1, 2, 3].as_slice();
+        let workers = [2, 3].as_slice();
         for (binds, hosts, matching, expected) in [
             (path, ["path /srv"; 3], all, "1!"),
             (path, [""; 3], all, "1!"),

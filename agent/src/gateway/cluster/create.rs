@@ -47,7 +47,9 @@ impl ClusterSocket<'_> {
         let mut config = config.map_err(|error| body::BodyError::Json(error.to_string()))?;
         let mut needs = ContainerNeeds::of(&config)?;
         let image = config["Image"].as_str().unwrap_or_default().to_owned();
-        let (container_name, objects, compose_service) = (requested_name(target), needs.objects.clone(), needs.compose_service.clone());
+        let container_name = requested_name(target);
+        let objects = needs.objects.clone();
+        let compose_service = needs.compose_service.clone();
         let mut request = SurveyRequest { container_name, image: image.clone(), objects, compose_service };
         let matching = self.matching_nodes(&needs.constraints).await?;
         let own_host = self.nodes.client.own_id().ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
@@ -61,7 +63,8 @@ impl ClusterSocket<'_> {
             request.image = deployed.agent_tag();
             use_copy(&mut config, deployed);
         }
-        let (mut pinned, mut fetched_by) = (None::<ImageName>, BTreeSet::new());
+        let mut pinned = None::<ImageName>;
+        let mut fetched_by = BTreeSet::new();
         loop {
             let queued_at = Instant::now();
             let mut lock = self.placement_lock.lock().await;

@@ -84,7 +84,8 @@ impl Nodes {
 
     /// Each frame of a successful response is one event.
     async fn events_by_arrival(&self, target: &Target) -> Result<Response<Body>, ApiError> {
-        let (has_end, target) = (parameter(target, "until").is_some(), target.clone());
+        let has_end = parameter(target, "until").is_some();
+        let target = target.clone();
         let (nodes, at_nodes) = self.select(&target).await?;
         // This host's stream also has the events of the cluster, and its engine validates the parameters.
         let own_id = self.client.own_id().ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "this node has left"))?;
@@ -209,7 +210,8 @@ impl NodeEvents {
 /// Leaves out the events that a node has not sent after [`NODE_TIMEOUT`], and those beyond [`RESPONSE_BYTES_MAX`].
 async fn sorted_by_time(events: Body) -> Vec<Bytes> {
     let mut events = std::pin::pin!(events.into_data_stream().take_until(tokio::time::sleep(NODE_TIMEOUT)));
-    let (mut lines, mut bytes) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut bytes = 0;
     while let Some(Ok(line)) = events.next().await.filter(|_| bytes < RESPONSE_BYTES_MAX) {
         bytes += line.len();
         lines.push(line);

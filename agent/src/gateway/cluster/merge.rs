@@ -100,7 +100,8 @@ fn add(total: &mut Value, part: Value) {
 
 /// Lists an image once for all nodes that have it, with all their tags. Its label names these nodes.
 fn without_repeated_images(images: Vec<Value>) -> Vec<Value> {
-    let (mut unique, mut positions) = (Vec::<Value>::new(), HashMap::new());
+    let mut unique = Vec::<Value>::new();
+    let mut positions = HashMap::new();
     for image in images {
         let position = *positions.entry(image["Id"].to_string()).or_insert(unique.len());
         match unique.get_mut(position) {

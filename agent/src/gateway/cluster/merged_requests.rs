@@ -96,7 +96,9 @@ impl ClusterSocket<'_> {
             let builder = if ids.len() > 1 { self.builder_of(target).await } else { None };
             results.sort_by_key(|(_, node)| Reverse((Some(node.id) == builder, self.nodes.client.is_this_node(node.id))));
         }
-        let (mut parts, mut errors, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut errors = Vec::new();
+        let mut warnings = Vec::new();
         for (result, node) in results {
             match result {
                 Ok(part) => parts.push((node, part)),

@@ -29,8 +29,10 @@ impl Nodes {
     pub(super) async fn select(&self, target: &Target) -> Result<(Vec<NodeSummary>, Target), ApiError> {
         let mut nodes: Vec<NodeSummary> = self.client.call_manager(paths::INTERNAL_NODES, &()).await?;
         nodes.sort_by(|one, other| one.hostname.cmp(&other.hostname));
-        let (mut filters, prefix) = (Filters::of(&target.query).unwrap_or_default(), format!("{LABEL_NODE_NAME}="));
-        let (selected, excluded) = (filters.take_words("label", &prefix), filters.take_words("label!", &prefix));
+        let mut filters = Filters::of(&target.query).unwrap_or_default();
+        let prefix = format!("{LABEL_NODE_NAME}=");
+        let selected = filters.take_words("label", &prefix);
+        let excluded = filters.take_words("label!", &prefix);
         if selected.is_empty() && excluded.is_empty() {
             return Ok((nodes, target.clone()));
         }

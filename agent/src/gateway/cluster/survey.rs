@@ -105,7 +105,8 @@ impl Nodes {
             (tokio::time::timeout(time_limit, response).await, node)
         };
         let (nodes, _) = self.select(target).await?;
-        let (mut responses, mut survey) = (stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX), ClusterSurvey::default());
+        let mut responses = stream::iter(nodes).map(ask).buffered(CONCURRENT_NODES_MAX);
+        let mut survey = ClusterSurvey::default();
         while let Some((response, node)) = responses.next().await {
             match response.map(|response| response.and_then(|response| parse_success(&response).ok_or_else(|| error_of(&response)))) {
                 Ok(Ok(report)) => survey.nodes.push((node, report)),
@@ -131,7 +132,8 @@ impl NodeApi {
     pub(crate) async fn survey(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let SurveyRequest { container_name, objects, compose_service, .. } = body::read_json(request.into_body()).await?;
         let listed = self.inspect_object(&Target::unversioned("/containers/json").with_query("?all=1")).await?.unwrap_or_default();
-        let (mut survey, name) = (NodeSurvey::default(), Value::from(format!("/{container_name}")));
+        let mut survey = NodeSurvey::default();
+        let name = Value::from(format!("/{container_name}"));
         for container in listed.as_array().into_iter().flatten() {
             if container["Names"].as_array().is_some_and(|names| names.contains(&name)) {
                 survey.name_holder = container["Id"].as_str().map(str::to_owned);

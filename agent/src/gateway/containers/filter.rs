@@ -86,7 +86,8 @@ impl PortFilter {
     fn parse(field: &'static str, text: &str) -> Option<Self> {
         let (range, protocol) = text.split_once('/').unwrap_or((text, ""));
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+        let first: u16 = first.parse().ok()?;
+        let last: u16 = last.parse().ok()?;
         let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_owned();
         (first <= last).then_some(Self { field, numbers: first.into()..=last.into(), protocol })
     }

@@ -65,7 +65,8 @@ impl ImagePinning {
         }
         let (mut head, incoming) = request.into_parts();
         let mut bytes = body::read(incoming).await?;
-        let (mut spec, mut warning) = (serde_json::from_slice::<Value>(&bytes).unwrap_or_default(), None);
+        let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
+        let mut warning = None;
         if let Some((name, stored)) = self.changed_tag(&spec, target, caller).await {
             match self.resolve_tag(&name, &head.headers).await {
                 Some(distribution) => bytes = pin_spec(&mut spec, &name, &distribution).to_string().into(),

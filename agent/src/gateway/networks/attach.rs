@@ -217,7 +217,8 @@ fn ensure_name(query: &str) -> (String, String) {
         return (name.trim_start_matches('/').to_owned(), query.to_owned());
     }
     let number: u32 = rand::random();
-    let (adjective, bird) = (ADJECTIVES[number as usize % ADJECTIVES.len()], BIRDS[(number >> 8) as usize % BIRDS.len()]);
+    let adjective = ADJECTIVES[number as usize % ADJECTIVES.len()];
+    let bird = BIRDS[(number >> 8) as usize % BIRDS.len()];
     let name = format!("{adjective}_{bird}_{:04x}", number >> 16);
     let others = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("name="));
     let pairs: Vec<_> = others.map(str::to_owned).chain([format!("name={name}")]).collect();
@@ -273,7 +274,8 @@ fn without_network_id(mut endpoint: Value) -> Value {
 fn with_driver_options(endpoint: Value, attachment: AttachRequest) -> Value {
     let mut endpoint = if endpoint.is_object() { endpoint } else { json!({}) };
     let fields = endpoint.as_object_mut().expect("the value is an object");
-    let (aliases, ipam) = (fields.remove("Aliases").unwrap_or_default(), fields.remove("IPAMConfig").unwrap_or_default());
+    let aliases = fields.remove("Aliases").unwrap_or_default();
+    let ipam = fields.remove("IPAMConfig").unwrap_or_default();
     let given = [&ipam["IPv4Address"], &ipam["IPv6Address"]];
     let addresses = given.into_iter().filter_map(|address| address.as_str()?.parse().ok()).collect();
     let attachment = AttachRequest { aliases: texts(&aliases), addresses, ..attachment };

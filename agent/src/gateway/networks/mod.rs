@@ -74,7 +74,8 @@ impl NetworkApi {
             Some(response) if response.status == StatusCode::BAD_REQUEST => return Ok(relay(response)),
             _ => {
                 let filters = Filters::of(&target.query).unwrap_or_default();
-                let (view, backing) = (self.network_view(), self.backing_networks().await?);
+                let view = self.network_view();
+                let backing = self.backing_networks().await?;
                 node_networks::list(&view, backing.node_local(), &filters).into_iter().map(|network| json!(network)).collect()
             }
         };
@@ -92,7 +93,8 @@ impl NetworkApi {
         let name = target.path.trim_start_matches("/networks/");
         let lookup = target.with_query(without_scope(&target.query));
         let scope = query_pairs(&target.query).into_iter().find(|(key, _)| key == "scope").map(|(_, scope)| scope);
-        let (is_local_only, is_cluster_only) = (scope.as_deref() == Some("local"), scope.as_deref() == Some("swarm"));
+        let is_local_only = scope.as_deref() == Some("local");
+        let is_cluster_only = scope.as_deref() == Some("swarm");
         let is_delete = *request.method() == Method::DELETE;
         let engine = self.engine.fetch(Method::GET, &lookup, Bytes::new()).await?;
         let native = parse_success::<Value>(&engine).filter(|network| !is_backing_network(network));
@@ -255,7 +257,8 @@ mod tests {
     #[test]
     fn full_ids_and_names_take_precedence_over_prefixes() {
         let found = |id, name| Some(NetworkRef { id, name });
-        let (engine, cluster) = (found("abc1", "front"), found("abd2", "back"));
+        let engine = found("abc1", "front");
+        let cluster = found("abd2", "back");
         assert_eq!(owner("abc1", engine, cluster), NetworkOwner::Engine);
         assert_eq!(owner("abd2", engine, cluster), NetworkOwner::Cluster);
         assert_eq!(owner("back", engine, cluster), NetworkOwner::Cluster);

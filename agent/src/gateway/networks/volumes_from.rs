@@ -12,7 +12,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 /// Returns whether it changed the create request.
 pub(super) async fn resolve_volumes_from(engine: &Arc<Engine>, config: &mut Value) -> Result<bool, ApiError> {
-    let (mut sources, mut has_agent_mounts) = (Vec::new(), false);
+    let mut sources = Vec::new();
+    let mut has_agent_mounts = false;
     for entry in items(&config["HostConfig"]["VolumesFrom"]).filter_map(Value::as_str) {
         let (name, mode) = entry.split_once(':').unwrap_or((entry, ""));
         // The engine reports a missing container.

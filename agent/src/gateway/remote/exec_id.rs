@@ -23,7 +23,8 @@ mod tests {
 
     #[test]
     fn the_id_of_a_remote_exec_names_its_node() {
-        let (id, node) = ("a".repeat(ENGINE_ID_CHARS), NodeId::from_random([9; 16]));
+        let id = "a".repeat(ENGINE_ID_CHARS);
+        let node = NodeId::from_random([9; 16]);
         assert_eq!(split_remote_exec_id(&remote_exec_id(&id, node)), Some((id.as_str(), node)));
         for local in ["abc".to_owned(), id.clone(), format!("{id}1"), format!("{id}aé")] {
             assert_eq!(split_remote_exec_id(&local), None, "{local}");

@@ -161,7 +161,8 @@ impl RemoteAccess<'_> {
     /// Asks the engines of the other nodes. As on one host, a name takes precedence over an id prefix.
     async fn search_nodes(&self, mut nodes: Vec<NodeSummary>, name: &str) -> Result<Option<ContainerLocation>, ApiError> {
         nodes.retain(|node| !self.nodes.is_this_node(node.id));
-        let (target, deadline) = (&Target::unversioned(format!("/containers/{name}/json")), Instant::now() + SEARCH_TIMEOUT);
+        let target = &Target::unversioned(format!("/containers/{name}/json"));
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
         let inspect = |node: NodeSummary| async move {
             let inspection = async {
                 self.nodes.fetch_on(node.id, self.nodes.open(node.id, false, None).await?, Method::GET, target, Bytes::new()).await
@@ -169,7 +170,9 @@ impl RemoteAccess<'_> {
             (timeout_at(deadline, inspection).await, node)
         };
         let mut responses = stream::iter(nodes).map(inspect).buffer_unordered(CONCURRENT_NODES_MAX);
-        let (mut named, mut prefixed, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut prefixed = Vec::new();
+        let mut skipped = Vec::new();
         while let Some((response, node)) = responses.next().await {
             let response = match response {
                 Ok(Ok(response)) if response.status != StatusCode::SERVICE_UNAVAILABLE => response,

@@ -155,13 +155,15 @@ impl Fixture {
 
     /// Starts a driver that has no session and creates no links.
     fn start(dir: tempfile::TempDir, managers: Arc<FakeManagers>) -> Self {
-        let (link, engine) = (watch::Sender::default(), Arc::new(FakeDockerd::default()));
+        let link = watch::Sender::default();
+        let engine = Arc::new(FakeDockerd::default());
         let state = Arc::new(Mutex::new(DriverState::open(&dir.path().join("driver.json"))));
         let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), managers.config.subscribe(), NameServers::default());
         let (requests, requests_rx) = mpsc::channel(1);
         let redirects = crate::network::dns::redirects::DnsRedirects::without_config(&state);
         let driver = Driver::new(state, requests, Arc::clone(&attachments), redirects);
-        let (released, dockerd) = (attachments.released_endpoints(), Arc::clone(&engine));
+        let released = attachments.released_endpoints();
+        let dockerd = Arc::clone(&engine);
         let running = tokio::spawn(async move {
             let _open = requests_rx;
             attachments.run(&*dockerd).await;

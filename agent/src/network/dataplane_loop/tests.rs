@@ -21,7 +21,8 @@ fn dataplane_loop() -> Fixture {
     let dns = Arc::new(DnsService::new(prefix, "/nowhere/resolv.conf".into(), NameServers::default()));
     let dataplane = Dataplane::new(prefix, Netns::current().expect("a namespace"), super::super::userspace_tunnel("/nowhere".as_ref()));
     let tunnel = TunnelSettings { key: KeyFile::new("/nowhere".as_ref()), port: 1 };
-    let (status, applied_generation) = (watch::Sender::default(), watch::Sender::default());
+    let status = watch::Sender::default();
+    let applied_generation = watch::Sender::default();
     Fixture {
         config: Arc::new(config),
         requests,
@@ -35,7 +36,8 @@ async fn config_changes_do_not_starve_link_requests() {
     let running = tokio::spawn(dataplane_loop.run());
     let stop = Arc::new(AtomicBool::new(false));
     let config_tx = thread::spawn({
-        let (config, stop) = (Arc::clone(&config), Arc::clone(&stop));
+        let config = Arc::clone(&config);
+        let stop = Arc::clone(&stop);
         move || {
             while !stop.load(Ordering::Relaxed) {
                 config.send_replace(NetworkConfig::Unknown);

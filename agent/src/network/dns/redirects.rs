@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn only_a_container_that_reaches_no_gateway_gets_a_redirect() {
-        let (network, gateway) = (|number: u8| NetworkId::from_random([number; 16]), |number: u8| IpAddr::from([10, 0, number, 1]));
+        let network = |number: u8| NetworkId::from_random([number; 16]);
+        let gateway = |number: u8| IpAddr::from([10, 0, number, 1]);
         let endpoint = |number: u8, resolver: Option<IpAddr>, is_joined: bool| Endpoint {
             network: network(number),
             address: [10, 0, number, 5].into(),
@@ -169,7 +170,8 @@ mod tests {
                 request: AttachRequest { resolver, ..AttachRequest::default() },
             }),
         };
-        let (first, embedded) = (Some(gateway(1)), Some(EMBEDDED_RESOLVER));
+        let first = Some(gateway(1));
+        let embedded = Some(EMBEDDED_RESOLVER);
         for (case, endpoints, expected) in [
             ("created on its networks", vec![endpoint(2, first, true), endpoint(1, first, true)], None),
             ("left the network of its server", vec![endpoint(1, first, false), endpoint(2, first, true)], first),

@@ -18,7 +18,8 @@ fn address(text: &str) -> IpAddr {
 
 /// A network with `count` tasks of one service, the first on node 1 and the others on node 2. The last is not in service.
 fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)) -> NetworkTable {
-    let (id, service) = (NetworkId::from_random([100 + number; 16]), ServiceId::from_random([200 + number; 16]));
+    let id = NetworkId::from_random([100 + number; 16]);
+    let service = ServiceId::from_random([200 + number; 16]);
     let endpoint = |n: u8| NetworkEndpoint {
         network: id,
         task: task(n),
@@ -140,7 +141,8 @@ fn a_service_name_resolves_to_its_vip() {
 #[test]
 fn networks_are_searched_by_name_and_the_ingress_network_is_not() {
     let ingress = table(1, "a", 2, |table| table.network.ingress = true);
-    let (second, third) = (table(2, "c", 2, |_| ()), table(3, "b", 2, |_| ()));
+    let second = table(2, "c", 2, |_| ());
+    let third = table(3, "b", 2, |_| ());
     let order = [&third, &second].map(|table| table.network.id.to_string());
     let tables = tables_of(&member(vec![ingress, second, third], &[]));
     assert_eq!(client(&tables, 2).networks, order);
@@ -170,7 +172,8 @@ fn publishing_reuses_the_zones_of_unchanged_tables() {
     dns.publish(&config);
     let before = dns.server.tables();
     let changed = table(1, "one", 3, |_| ());
-    let (id, kept) = (changed.network.id, NetworkId::from_random([102; 16]).to_string());
+    let id = changed.network.id;
+    let kept = NetworkId::from_random([102; 16]).to_string();
     member.view.tables.insert(id, Arc::new(changed));
     config_tx.send_replace(NetworkConfig::Member(member));
     dns.publish(&config);

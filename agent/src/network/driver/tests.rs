@@ -53,7 +53,8 @@ fn start(dir: &Path) -> (Driver, mpsc::Receiver<String>) {
         }
     });
     let state = Arc::new(Mutex::new(DriverState::open(&dir.join("driver.json"))));
-    let (link, config) = (watch::Sender::default(), watch::Sender::default());
+    let link = watch::Sender::default();
+    let config = watch::Sender::default();
     let attachments = Attachments::new(Arc::clone(&state), link.subscribe(), config.subscribe(), NameServers::default());
     let redirects = DnsRedirects::without_config(&state);
     (Driver::new(state, requests, attachments, redirects), calls)

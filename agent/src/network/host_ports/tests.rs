@@ -69,7 +69,8 @@ fn tasks_in_a_small_subnet_get_distinct_ports() {
 fn tasks_that_prefer_the_same_block_get_distinct_ports() {
     // These addresses all prefer the same block.
     let addresses: Vec<_> = (1..=5).map(|n| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 1, 0, 0)) + n * BLOCKS)).collect();
-    let (mut running, mut starting) = (mesh(), mesh());
+    let mut running = mesh();
+    let mut starting = mesh();
     for address in &addresses {
         add_task(&mut starting, *address, vec![port(0), port(8080), port(0)]);
     }

@@ -148,7 +148,8 @@ fn golden_task_records_load() {
         assert_eq!(tasks.len(), 3);
         for task in tasks {
             let id: TaskId = task["ID"].as_str().expect("text").parse().expect("an id");
-            let (record, assigned) = (&stored.records[&id], &stored.view.tasks[&id]);
+            let record = &stored.records[&id];
+            let assigned = &stored.view.tasks[&id];
             assert_eq!(record.status.state, swarm_types::TaskState::Running);
             assert_eq!(serde_json::json!(record.container), task["Status"]["ContainerStatus"]["ContainerID"]);
             let template = &stored.view.specs[&assigned.spec].template;

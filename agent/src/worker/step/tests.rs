@@ -97,7 +97,8 @@ fn a_health_check_has_to_pass_before_a_task_runs() {
 
 #[test]
 fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
-    let (mut record, stale) = (record(TaskState::Running), running(Health::StaleSocket));
+    let mut record = record(TaskState::Running);
+    let stale = running(Health::StaleSocket);
     assert_eq!(step(&record, &StepInput { has_assignment: false, ..input(TaskGoal::Running, &stale) }), Action::Wait);
     assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::MarkUnhealthy);
     record.mark_unhealthy(stale.container());

@@ -6,7 +6,8 @@ use std::io::Write as _;
 use swarm_types::{FileTarget, PayloadObject, PayloadSpec, RegistryAuth, Secret, SecretId, SecretReference, Timestamp, Version};
 
 fn secret() -> Arc<Secret> {
-    let (created_at, updated_at) = (Timestamp::default(), Timestamp::default());
+    let created_at = Timestamp::default();
+    let updated_at = Timestamp::default();
     let spec = PayloadSpec { data: b"hidden".to_vec().into(), ..PayloadSpec::default() };
     Arc::new(PayloadObject { id: SecretId::from_random([5; 16]), version: Version::default(), created_at, updated_at, spec })
 }

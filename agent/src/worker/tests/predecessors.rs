@@ -38,7 +38,8 @@ async fn a_task_waits_for_a_container_whose_record_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_waits_only_for_a_stopping_task_of_its_own_slot() {
-    let (old, next) = (task(1), AssignedTask { slot: 1, ..task(2) });
+    let old = task(1);
+    let next = AssignedTask { slot: 1, ..task(2) };
     let stopping = desired(TaskState::Shutdown, &old);
     let orphaned = AssignedTask { recorded_state: TaskState::Orphaned, ..stopping.clone() };
     for rest in [vec![], vec![stopping], vec![orphaned]] {

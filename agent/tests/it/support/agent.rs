@@ -44,7 +44,8 @@ impl AgentFixture {
         let manager = dir.path().join("manager.sh");
         fs::write(&manager, script).expect("writes");
         fs::set_permissions(&manager, fs::Permissions::from_mode(0o755)).expect("sets the mode");
-        let (socket, state) = (dir.path().join("swarm.sock"), dir.path().join("state"));
+        let socket = dir.path().join("swarm.sock");
+        let state = dir.path().join("state");
         Self { dir, socket, state, child: None }
     }
 
@@ -232,7 +233,8 @@ pub(crate) async fn run_fake_manager() {
     if state.join("ca.pem").exists() {
         let read = |name: &str| fs::read_to_string(state.join(name)).expect("reads");
         let ca = RootCa::from_pem(&read("ca.pem"), &read("ca.key")).expect("a root");
-        let (cluster, node) = (ClusterId::parse(&read("cluster")).expect("an id"), NodeId::parse(&read("node")).expect("an id"));
+        let cluster = ClusterId::parse(&read("cluster")).expect("an id");
+        let node = NodeId::parse(&read("node")).expect("an id");
         status["cluster_id"] = cluster.to_string().into();
         status["node_id"] = node.to_string().into();
         status["remote_managers"] = serde_json::json!([{"NodeID": node, "Addr": flag("--advertise-addr")}]);
@@ -272,7 +274,8 @@ async fn serve_status(socket: &Path, status: serde_json::Value) {
         let Ok((stream, _)) = listener.accept().await else {
             return;
         };
-        let (status, nodes) = (status.to_string(), nodes.to_string());
+        let status = status.to_string();
+        let nodes = nodes.to_string();
         tokio::spawn(async move {
             let service = service_fn(|request: Request<Incoming>| {
                 let body = match request.uri().path() {

@@ -170,7 +170,8 @@ impl Drop for FakeCluster {
 
 async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<ServerState>, addr: SocketAddr, stop: CancellationToken) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (acceptor, shared) = (acceptor.clone(), Arc::clone(&shared));
+        let acceptor = acceptor.clone();
+        let shared = Arc::clone(&shared);
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             let Ok(tls) = acceptor.accept(stream).await else {
                 return;
@@ -178,7 +179,8 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, shared: Arc<Server
             let chain = tls.get_ref().1.peer_certificates().map(<[_]>::to_vec);
             let peer = Peer::from_chain(chain.as_deref()).expect("a node's certificate or none");
             let service = service_fn(move |request| {
-                let (shared, peer) = (Arc::clone(&shared), peer.clone());
+                let shared = Arc::clone(&shared);
+                let peer = peer.clone();
                 async move { Ok::<_, Infallible>(shared.handle(request, &peer, addr).await) }
             });
             drop(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(tls), service).await);

@@ -148,12 +148,15 @@ impl CountingManager {
         let path = fixture.dir.path().join("manager.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("binds");
         let manager = Self { counts: Arc::default(), stop: CancellationToken::new(), connections: TaskTracker::new(), path };
-        let (counts, stop, connections) = (Arc::clone(&manager.counts), manager.stop.clone(), manager.connections.clone());
+        let counts = Arc::clone(&manager.counts);
+        let stop = manager.stop.clone();
+        let connections = manager.connections.clone();
         let held = Arc::new(tokio::sync::Barrier::new(4));
         let accept = async move {
             while let Ok((stream, _)) = listener.accept().await {
                 counts.lock().expect("not poisoned").0 += 1;
-                let (counts, held) = (Arc::clone(&counts), Arc::clone(&held));
+                let counts = Arc::clone(&counts);
+                let held = Arc::clone(&held);
                 let serve = async move {
                     let service = service_fn(|request: Request<Incoming>| {
                         counts.lock().expect("not poisoned").1 += 1;
@@ -195,7 +198,8 @@ impl CountingManager {
 
 async fn log_and_respond(request: Request<Incoming>, log: &Mutex<Vec<String>>) -> Response<Full<bytes::Bytes>> {
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("-").to_owned();
-    let (version, auth) = (header(headers::API_VERSION), header("x-registry-auth"));
+    let version = header(headers::API_VERSION);
+    let auth = header("x-registry-auth");
     let caller = header(headers::CALLER);
     let line = format!("{} {} {version} {auth}", request.method(), request.uri());
     let length = request.into_body().collect().await.map_or(0, |body| body.to_bytes().len());

@@ -38,7 +38,9 @@ async fn exits_and_kills_have_dockers_texts() {
     let Some(mut fixture) = Fixture::new(102).await else {
         return;
     };
-    let (zero, three, long) = (spec(102, "exit 0"), spec(103, "exit 3"), spec(104, SLEEP));
+    let zero = spec(102, "exit 0");
+    let three = spec(103, "exit 3");
+    let long = spec(104, SLEEP);
     let tasks = [task(&zero, 1), task(&three, 2), task(&long, 3), task(&long, 4)];
     fixture.assign(vec![zero, three, long], tasks.to_vec()).await;
     assert_eq!(fixture.reaches(tasks[0].id, TaskState::Complete).await.message, "finished");

@@ -112,7 +112,8 @@ impl Drop for Server {
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(1, 1)?;
-    let (one, two) = (cluster.host(1), cluster.host(2));
+    let one = cluster.host(1);
+    let two = cluster.host(2);
     cluster.api(1, &Request::post("/networks/create", &json!({"Name": "bench", "Driver": "overlay"})))?.ok()?;
     let client = task(&cluster, "client", 1, &json!({}))?;
     let ports = json!({"Ports": [{"Protocol": "tcp", "TargetPort": PORT, "PublishedPort": PUBLISHED, "PublishMode": "ingress"}]});
@@ -154,7 +155,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     }
     for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
         for path in &mut paths {
-            let (to, span, shorter) = (path.to.to_string(), SPAN_MS.to_string(), CONNECTIONS_SPAN_MS.to_string());
+            let to = path.to.to_string();
+            let span = SPAN_MS.to_string();
+            let shorter = CONNECTIONS_SPAN_MS.to_string();
             path.bytes.push(path.from.run_client(&["send", &to, &span])?);
             path.requests.push(path.from.run_client(&["requests", &to, &span, &CLIENTS.to_string()])?);
             path.connections.push(path.from.run_client(&["connections", &to, &shorter, &CLIENTS.to_string()])?);

@@ -52,7 +52,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 fn two_networks(cluster: &Cluster, starts: usize) -> Result<Measurement> {
     let version = cluster.host(2).docker_api(&Request::get("/version"))?.json()?["Version"].as_str().unwrap_or_default().to_owned();
     let engine = engine_networks(cluster.host(2), starts)?;
-    let (mut none, mut two) = (Vec::new(), Vec::new());
+    let mut none = Vec::new();
+    let mut two = Vec::new();
     for number in 0..starts {
         for (took, networks) in [(&mut none, &[][..]), (&mut two, &NETWORKS[..])] {
             let name = format!("start-{number}-{}", networks.len());
@@ -69,7 +70,8 @@ fn two_networks(cluster: &Cluster, starts: usize) -> Result<Measurement> {
             })?;
         }
     }
-    let (none, two) = (median(&none), median(&two));
+    let none = median(&none);
+    let two = median(&two);
     let more = two.saturating_sub(none);
     Ok(Measurement {
         label: format!("engine {version}, median of {starts}"),
@@ -97,7 +99,8 @@ fn engine_networks(host: &Host, starts: usize) -> Result<Duration> {
         host.docker_api(&Request::new("DELETE", &format!("/containers/{id}?force=1")))?.ok()?;
         Ok(took)
     };
-    let (mut none, mut two) = (Vec::new(), Vec::new());
+    let mut none = Vec::new();
+    let mut two = Vec::new();
     for _ in 0..starts {
         none.push(start(&[])?);
         two.push(start(&["own-1", "own-2"])?);

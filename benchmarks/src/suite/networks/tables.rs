@@ -88,7 +88,8 @@ async fn measure(managers: usize, count: usize, changes: usize) -> Result<Vec<Me
     }
     let cpu_time = (cpu_time()? - before).div_f64(changes as f64);
     took.sort();
-    let (median, p99) = (took[took.len() / 2], took[(took.len() * 99 / 100).min(took.len() - 1)]);
+    let median = took[took.len() / 2];
+    let p99 = took[(took.len() * 99 / 100).min(took.len() - 1)];
     Ok(vec![Measurement {
         label: format!(
             "{count} endpoints; from `services/create` of a task until it is in service on {} nodes, {changes} times",

@@ -41,7 +41,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     }
     let mut lines = Vec::new();
     for count in COUNTS {
-        let (mut alone, mut theirs, mut ours) = (Vec::new(), Vec::new(), Vec::new());
+        let mut alone = Vec::new();
+        let mut theirs = Vec::new();
+        let mut ours = Vec::new();
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
             let tries = ALONE_CONCURRENCY.iter().map(|c| engines_alone(&cluster, count, *c));
             alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("nothing was measured")?);
@@ -57,7 +59,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
                 }
             }
         }
-        let (alone, ours) = (median(&alone), median(&ours));
+        let alone = median(&alone);
+        let ours = median(&ours);
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
         let theirs = (!options.quick).then(|| median(&theirs));
         let (target, reached) = match count {

@@ -59,7 +59,8 @@ fn measure_drain(cluster: &Cluster, api: &dyn Fn(&Request) -> Result<Response>) 
     let mut node = api(&Request::get(&path))?.json()?;
     node["Spec"]["Availability"] = "drain".into();
 
-    let (started_at, mut fewest) = (Instant::now(), REPLICAS);
+    let started_at = Instant::now();
+    let mut fewest = REPLICAS;
     api(&Request::post(&format!("{path}/update"), &node["Spec"]).query("version", &node["Version"]["Index"].to_string()))?.ok()?;
     let took = loop {
         let tasks = api(&Request::get("/tasks"))?.json()?;

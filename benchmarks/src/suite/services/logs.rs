@@ -93,7 +93,8 @@ fn read(client: &Path, url: &str, tasks: usize) -> Result<Option<Duration>> {
     let started_at = Instant::now();
     let mut child = command.spawn().with_context(|| format!("could not run {}", client.display()))?;
     let mut out = child.stdout.take().context("no output")?;
-    let (mut lines, mut chunk) = (0, vec![0; 1 << 16]);
+    let mut lines = 0;
+    let mut chunk = vec![0; 1 << 16];
     loop {
         let length = out.read(&mut chunk)?;
         if length == 0 {

@@ -30,7 +30,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         }
         _ => None,
     };
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for _ in 0..ROUNDS {
         ours.push(list(&own, &socket)?);
         if let Some((client, url)) = &docker {
@@ -38,7 +39,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         }
     }
     let format_value = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1000.0);
-    let (ours, theirs) = (median(&ours), docker.map(|_| median(&theirs)));
+    let ours = median(&ours);
+    let theirs = docker.map(|_| median(&theirs));
     Ok(vec![Measurement {
         label: format!("median of {ROUNDS}"),
         docker: theirs.map(format_value),

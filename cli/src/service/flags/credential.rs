@@ -31,7 +31,8 @@ impl CredentialFlag {
     pub(crate) fn apply(&self, container: &mut ContainerSpec, config_id: &str) {
         container.configs.retain(|config| config.runtime.is_none());
         if let Some(name) = self.config() {
-            let (config_id, config_name) = (config_id.to_owned(), name.to_owned());
+            let config_id = config_id.to_owned();
+            let config_name = name.to_owned();
             container.configs.push(ConfigReference { file: None, runtime: Some(RuntimeTarget {}), config_id, config_name });
         }
         let spec = self.0.clone().map(|spec| CredentialSpec { config: config_id.to_owned(), ..spec });

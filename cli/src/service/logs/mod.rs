@@ -108,7 +108,8 @@ pub(super) async fn logs(flags: &LogsFlags, target: &str, cli: &Cli) -> CliResul
 /// Returns the last `lines` lines of both streams of a task.
 pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult<String> {
     let mut chunks = cli.api.get_stream(&format!("/tasks/{}/logs?stdout=1&stderr=1&tail={lines}", task.id)).await?;
-    let (mut decoder, mut text) = (FrameDecoder::default(), Vec::new());
+    let mut decoder = FrameDecoder::default();
+    let mut text = Vec::new();
     while let Some(chunk) = chunks.next().await {
         if has_tty(&task.spec) {
             text.extend_from_slice(&chunk?);

@@ -25,7 +25,10 @@ pub(super) struct PrefixCache<'a> {
 
 impl<'a> PrefixCache<'a> {
     pub(super) fn new(cli: &'a Cli, flags: &'a LogsFlags, slot_width: usize) -> Self {
-        let (prefixes, nodes, services, slots) = (HashMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let prefixes = HashMap::new();
+        let nodes = BTreeMap::new();
+        let services = BTreeMap::new();
+        let slots = BTreeMap::new();
         Self { cli, flags, slot_width, prefixes, nodes, services, slots }
     }
 

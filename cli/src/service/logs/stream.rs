@@ -119,7 +119,8 @@ mod tests {
     fn frames_are_reassembled_from_any_chunk_size() {
         let bytes = [framed(1, "a\n"), framed(2, ""), framed(1, "b\n")].concat();
         for size in 1..bytes.len() {
-            let (mut decoder, mut seen) = (FrameDecoder::default(), Vec::new());
+            let mut decoder = FrameDecoder::default();
+            let mut seen = Vec::new();
             for chunk in bytes.chunks(size) {
                 decoder.extend(chunk);
                 while let Some(Frame { stream, text }) = decoder.next().expect("the input is valid") {

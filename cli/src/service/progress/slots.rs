@@ -63,7 +63,8 @@ pub(super) fn representatives<'a, K: Ord + Copy>(
         }
         let key = key(task);
         if let Some(earlier) = chosen.get(&key) {
-            let (earlier, this) = (rank(earlier), rank(task));
+            let earlier = rank(earlier);
+            let this = rank(task);
             if earlier.0 < this.0 || (earlier.0 == this.0 && earlier.1 <= this.1) {
                 continue;
             }

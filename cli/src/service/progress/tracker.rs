@@ -249,7 +249,10 @@ mod tests {
             .map(|(number, line)| {
                 let mut words = line.splitn(4, ' ');
                 let mut word = || words.next().unwrap_or_default().to_owned();
-                let (slot, node, state, error) = (word(), word(), word(), word());
+                let slot = word();
+                let node = word();
+                let state = word();
+                let error = word();
                 let desired = if state == "failed" { "shutdown" } else { "running" };
                 serde_json::from_value(json!({
                     "ID": format!("{number:0>25}"), "Version": {"Index": 1}, "CreatedAt": "2024-01-01T00:00:00Z",
@@ -265,7 +268,9 @@ mod tests {
     /// Feeds one response every 200 ms and repeats the last. Returns the non-terminal output.
     fn run(mode: &Value, responses: &[(&str, Value)]) -> String {
         let active: BTreeSet<String> = NODES[..2].iter().map(|node| id(*node)).collect();
-        let (mut tracker, mut screen, mut text) = (Tracker::default(), Screen::plain(), String::new());
+        let mut tracker = Tracker::default();
+        let mut screen = Screen::plain();
+        let mut text = String::new();
         for poll in 0..30_u64 {
             let now = Duration::from_millis(200 * poll);
             let (response, update) = &responses[usize::try_from(poll).expect("is small").min(responses.len() - 1)];
@@ -333,7 +338,8 @@ mod tests {
 
     #[test]
     fn a_failure_restarts_the_monitoring_period() {
-        let (good, bad) = ("1 x running", "1 x failed task: non-zero exit (1)\n1 x starting");
+        let good = "1 x running";
+        let bad = "1 x failed task: non-zero exit (1)\n1 x starting";
         let text = run(&replicated(1), &[(good, json!(null)), (bad, json!(null)), (good, json!(null))]);
         assert_eq!(
             text,

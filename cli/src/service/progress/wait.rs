@@ -41,7 +41,8 @@ pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &C
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
-    let (start, failures_max) = (Instant::now(), if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX });
+    let start = Instant::now();
+    let failures_max = if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX };
     for name in names.iter().map(AsRef::as_ref) {
         match ServiceWait::new(name, start, failures_max, cli).run(quiet, &mut interrupt).await {
             Ok(WaitOutcome::Converged) => {}
@@ -121,7 +122,8 @@ impl<'a> ServiceWait<'a> {
     }
 
     async fn poll_tasks(&mut self, service: &Service, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
-        let (api, now) = (&self.cli.api, self.start.elapsed());
+        let api = &self.cli.api;
+        let now = self.start.elapsed();
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
         filters.add("_up-to-date", "true");

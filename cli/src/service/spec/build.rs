@@ -16,7 +16,8 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     let container = container(flags, image, args, lookup)?;
     let service = &flags.service;
     let endpoint_mode = service.endpoint_mode.unwrap_or_default();
-    let (mut update_config, mut rollback_config) = (None, None);
+    let mut update_config = None;
+    let mut rollback_config = None;
     PolicyValues::from(&flags.update_policy).merge(&mut update_config);
     PolicyValues::from(&flags.rollback_policy).merge(&mut rollback_config);
     let mode = mode(flags)?;

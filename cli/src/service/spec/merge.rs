@@ -21,7 +21,8 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
     generic_resources(flags, &mut spec.task_template)?;
     restart_policy(&flags.restart, &mut spec.task_template);
     placement(flags, &mut spec.task_template);
-    let (updates, rollbacks) = (PolicyValues::from(&flags.update_policy), PolicyValues::from(&flags.rollback_policy));
+    let updates = PolicyValues::from(&flags.update_policy);
+    let rollbacks = PolicyValues::from(&flags.rollback_policy);
     reject_update_config_for_jobs(&spec.mode, updates != PolicyValues::default() || rollbacks != PolicyValues::default())?;
     updates.merge(&mut spec.update_config);
     rollbacks.merge(&mut spec.rollback_config);

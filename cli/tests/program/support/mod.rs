@@ -45,7 +45,8 @@ impl FakeDaemon {
         let log = Arc::clone(&requests);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (handler, log) = (Arc::clone(&handler), Arc::clone(&log));
+                let handler = Arc::clone(&handler);
+                let log = Arc::clone(&log);
                 std::thread::spawn(move || serve(stream, &*handler, &log));
             }
         });

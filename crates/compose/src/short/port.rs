@@ -64,7 +64,8 @@ fn check_host(host: &str) -> Result<(), String> {
 pub fn range(text: &str) -> Option<RangeInclusive<u32>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let number = |text: &str| text.parse::<u16>().ok().map(u32::from);
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     (first <= last).then_some(first..=last)
 }
 

@@ -84,7 +84,8 @@ pub(super) fn resources(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result
         resources.check_keys(&["limits", "reservations"])?;
     }
     let part = |key: &str| resources.as_ref().and_then(|resources| resources.get(key));
-    let (limits, reservations) = (part("limits"), part("reservations"));
+    let limits = part("limits");
+    let reservations = part("reservations");
     if let Some(limits) = &limits {
         limits.check_keys(&["cpus", "memory", "pids"])?;
     }

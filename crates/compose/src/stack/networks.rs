@@ -72,7 +72,8 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>
         }
         names.extend(used.into_keys());
     }
-    let (mut to_create, mut external_names) = (Vec::new(), Vec::new());
+    let mut to_create = Vec::new();
+    let mut external_names = Vec::new();
     for key in names {
         let Some(network) = context.object("networks", &key) else {
             to_create.push(StackNetwork { name: context.scoped_name(&key), create: default_request(context) });

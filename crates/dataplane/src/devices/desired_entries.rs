@@ -97,7 +97,9 @@ mod tests {
 
     #[test]
     fn a_reused_address_is_routed_to_its_new_holder() {
-        let (old, new, ipv6) = (Ipv4Addr::new(10, 0, 1, 4), Ipv4Addr::new(10, 0, 1, 3), Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 4));
+        let old = Ipv4Addr::new(10, 0, 1, 4);
+        let new = Ipv4Addr::new(10, 0, 1, 3);
+        let ipv6 = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 4);
         let link = |index, ipv6| Link { index, up: true, mtu: 1450, mac: Vec::new(), group: 0, vxlan: None, ipv6, is_wireguard: false };
         let links = BTreeMap::from([
             (VXLAN.to_owned(), link(2, None)),

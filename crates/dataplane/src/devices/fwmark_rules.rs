@@ -53,7 +53,11 @@ pub(crate) fn rules_of(node: u16, family: Family) -> [MarkRule; 3] {
 impl MarkRule {
     /// Returns `None` if the rule does not match on the mark.
     pub(crate) fn read(family: Family, message: &RuleMessage) -> Option<Self> {
-        let (mut priority, mut mark, mut mask, mut table, mut target) = (0, 0, None, u32::from(message.header.table), None);
+        let mut priority = 0;
+        let mut mark = 0;
+        let mut mask = None;
+        let mut table = u32::from(message.header.table);
+        let mut target = None;
         for attribute in &message.attributes {
             match attribute {
                 RuleAttribute::Priority(value) => priority = *value,
@@ -107,7 +111,8 @@ mod tests {
 
     /// Returns the table that a mark selects and the number of rules evaluated.
     fn walk(rules: &BTreeSet<(u32, MarkRule)>, mark: u32) -> (Option<u32>, usize) {
-        let (mut from, mut tried) = (0, 0);
+        let mut from = 0;
+        let mut tried = 0;
         for (priority, rule) in rules {
             if *priority < from {
                 continue;

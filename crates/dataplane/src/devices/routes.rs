@@ -173,7 +173,9 @@ fn read_address(message: &AddressMessage, loopback: u32, uplink: Option<u32>) ->
 }
 
 fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
-    let (mut mac, mut destination, mut vni) = (None, None, None);
+    let mut mac = None;
+    let mut destination = None;
+    let mut vni = None;
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(bytes.as_slice()).ok(),
@@ -206,7 +208,9 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
         _ => None,
     };
     let mut table = u32::from(message.header.table);
-    let (mut destination, mut device, mut gateway) = (unspecified(family), 0, None);
+    let mut destination = unspecified(family);
+    let mut device = 0;
+    let mut gateway = None;
     for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Table(id) => table = *id,

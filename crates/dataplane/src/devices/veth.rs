@@ -88,7 +88,8 @@ pub(crate) fn create_link(peer: &Netns, task: TaskAddresses, mac: [u8; 6], name:
     Kernel::with_connection(async |kernel| {
         // A previous endpoint with this address may have left its link.
         kernel.delete_link_named(&near).await?;
-        let (near, far) = (VethEnd { name: &near, mac: Some(ROUTER_MAC) }, VethEnd { name, mac: Some(mac) });
+        let near = VethEnd { name: &near, mac: Some(ROUTER_MAC) };
+        let far = VethEnd { name, mac: Some(mac) };
         kernel.add_veth_pair(near, far, peer.fd(), mtu).await?;
         ensure_link_settings(near.name, &mut Report::default())?;
         let links = kernel.links().await?;

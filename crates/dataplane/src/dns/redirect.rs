@@ -43,7 +43,8 @@ pub(super) fn load_rules(resolver: IpAddr, udp_port: u16, tcp_port: u16) -> Resu
     let rule = |protocol: &str, port: u16| {
         format!("ip saddr != {LISTEN_ADDRESS} ip daddr {resolver} {protocol} dport 53 dnat to {LISTEN_ADDRESS}:{port}")
     };
-    let (udp, tcp) = (rule("udp", udp_port), rule("tcp", tcp_port));
+    let udp = rule("udp", udp_port);
+    let tcp = rule("tcp", tcp_port);
     let chain = format!("chain queries {{\ntype nat hook output priority -105; policy accept;\n{udp}\n{tcp}\n}}");
     nft::apply(&format!("table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n{chain}\n}}\n"))
 }

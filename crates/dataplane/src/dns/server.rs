@@ -178,8 +178,10 @@ impl Server {
         let (datagrams, streams) = namespace.enter(open)?;
         let datagrams = UdpSocket::from_std(datagrams.into()).map_err(failed)?;
         let streams = TcpListener::from_std(streams.into()).map_err(failed)?;
-        let (udp_port, tcp_port) = (datagrams.local_addr().map_err(failed)?.port(), streams.local_addr().map_err(failed)?.port());
-        let (mut loops, origin) = (JoinSet::new(), Arc::new(origin));
+        let udp_port = datagrams.local_addr().map_err(failed)?.port();
+        let tcp_port = streams.local_addr().map_err(failed)?.port();
+        let mut loops = JoinSet::new();
+        let origin = Arc::new(origin);
         loops.spawn(serve_datagrams(self.shared.clone(), origin.clone(), datagrams));
         loops.spawn(serve_streams(self.shared.clone(), origin, streams));
         Ok((loops, udp_port, tcp_port))
@@ -221,7 +223,8 @@ impl ServerState {
     }
 
     fn decide(&self, origin: &QueryOrigin, source: IpAddr, bytes: &[u8], transport: Transport) -> Action {
-        let (tables, (network, source)) = (self.tables(), origin.client(source));
+        let tables = self.tables();
+        let (network, source) = origin.client(source);
         let decision = match origin {
             // The embedded resolver knows the container's other networks and its upstream servers.
             QueryOrigin::Container(Redirect { resolver: EMBEDDED_RESOLVER, .. }, container) => {
@@ -318,7 +321,9 @@ async fn serve_datagrams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, soc
             // The client retries if the response is lost.
             Action::Reply(reply) => drop(socket.send_to(&reply, from).await),
             Action::ForwardTo(target, permit) => {
-                let (shared, socket, query) = (shared.clone(), socket.clone(), query.to_vec());
+                let shared = shared.clone();
+                let socket = socket.clone();
+                let query = query.to_vec();
                 in_flight.spawn(async move {
                     let answer = shared.query_upstream(&target, &query, Transport::Udp).await;
                     drop(socket.send_to(&answer, from).await);
@@ -336,7 +341,8 @@ async fn serve_streams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, liste
         match listener.accept().await {
             Ok((stream, from)) => {
                 if let Some(permit) = shared.streams.take(origin.client(from.ip()).1) {
-                    let (shared, origin) = (shared.clone(), origin.clone());
+                    let shared = shared.clone();
+                    let origin = origin.clone();
                     streams.spawn(async move {
                         // An error affects only this client's connection.
                         let _ = serve_stream(&shared, &origin, stream, from.ip()).await;

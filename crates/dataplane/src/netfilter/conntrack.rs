@@ -132,7 +132,8 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
         let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
         let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & KIND;
         let padded = length.next_multiple_of(4).min(bytes.len());
-        let (whole, value) = (bytes.get(..padded)?, bytes.get(4..length)?);
+        let whole = bytes.get(..padded)?;
+        let value = bytes.get(4..length)?;
         bytes = bytes.get(padded..)?;
         Some((kind, whole, value))
     })
@@ -151,7 +152,8 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     };
     let (_, whole, original) = find(bytes, CTA_TUPLE_ORIG)?;
     let (_, _, reply) = find(bytes, CTA_TUPLE_REPLY)?;
-    let (destination, reply_source) = (address(original, destination_kind)?, address(reply, source_kind)?);
+    let destination = address(original, destination_kind)?;
+    let reply_source = address(reply, source_kind)?;
     let udp_port = find(original, CTA_TUPLE_PROTO).and_then(|(_, _, protocol)| {
         let (_, _, number) = find(protocol, CTA_PROTO_NUM)?;
         let (_, _, port) = find(protocol, CTA_PROTO_DST_PORT)?;

@@ -116,7 +116,8 @@ impl ForwardChain {
     /// `listing` is the output of `iptables -S`.
     fn compare(prefix: Prefix, listing: &str) -> Self {
         let chain = prefix.forward_chain();
-        let (to_docker_user, to_chain) = (format!("-j {DOCKER_USER}"), format!("-j {chain}"));
+        let to_docker_user = format!("-j {DOCKER_USER}");
+        let to_chain = format!("-j {chain}");
         let forward = rules_of(listing, "FORWARD");
         let position = |rule: &str| forward.iter().position(|known| *known == rule);
         let own = position(&to_chain);
@@ -125,7 +126,8 @@ impl ForwardChain {
         let short = vec![format!("! -i {prefix}+ ! -o {prefix}+ -j RETURN"), "-j ACCEPT".to_owned()];
         let long = vec![short[0].clone(), to_docker_user, short[1].clone()];
         let has_docker_user = listing.lines().any(|line| line == format!("-N {DOCKER_USER}"));
-        let (desired, observed) = (if has_docker_user && !has_passed { &long } else { &short }, rules_of(listing, &chain));
+        let desired = if has_docker_user && !has_passed { &long } else { &short };
+        let observed = rules_of(listing, &chain);
         let mut diff = Self::default();
         if observed != *desired {
             diff.commands.push(format!(":{chain} - [0:0]"));
@@ -196,7 +198,8 @@ fn is_firewalld_running() -> bool {
 /// Calls a method of the zone interface, and returns the non-empty strings of the response. `busctl` comes with systemd, and takes a
 /// hundredth of the time of `firewall-cmd`.
 fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error> {
-    let (interface, signature) = (format!("{FIREWALLD_BUS_NAME}.zone"), "s".repeat(arguments.len()));
+    let interface = format!("{FIREWALLD_BUS_NAME}.zone");
+    let signature = "s".repeat(arguments.len());
     let timeout = format!("--timeout={}", FIREWALLD_TIMEOUT.as_secs());
     let call = ["call", "--auto-start=no", &timeout, FIREWALLD_BUS_NAME, "/org/fedoraproject/FirewallD1", &interface, method];
     let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;

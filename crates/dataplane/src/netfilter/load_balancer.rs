@@ -160,7 +160,8 @@ impl Table {
             }
         }
         for (frontend, balancer) in &self.entries {
-            let (before, chain) = (old.entries.get(frontend), frontend.chain());
+            let before = old.entries.get(frontend);
+            let chain = frontend.chain();
             match before {
                 Some(before) if before == balancer => continue,
                 Some(_) => transaction.flush_chain(&chain),

@@ -180,7 +180,8 @@ impl Transaction {
 
     pub(crate) fn add_balancer(&mut self, chain: &str, balancer: &LoadBalancer) {
         self.maps += 1;
-        let (family, map) = (u32::from(number_of(self.family)), self.maps);
+        let family = u32::from(number_of(self.family));
+        let map = self.maps;
         self.add_backend_map(map, &balancer.backends);
         let rule = self.message(NEW_RULE, APPEND);
         rule.text(2, chain);

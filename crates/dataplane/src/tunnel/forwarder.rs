@@ -99,7 +99,8 @@ impl Forwarder {
         let (stop, stopped) = UnixStream::pair()?;
         let mut forwarder = Self { shared, stop: Some(stop), threads: Vec::new() };
         for (name, work) in [("encrypt", encrypt as fn(&ForwarderState, &UnixStream)), ("decrypt", decrypt), ("tunnel-timer", run_timers)] {
-            let (shared, stopped) = (Arc::clone(&forwarder.shared), stopped.try_clone()?);
+            let shared = Arc::clone(&forwarder.shared);
+            let stopped = stopped.try_clone()?;
             forwarder.threads.push(thread::Builder::new().name(name.into()).spawn(move || work(&shared, &stopped))?);
         }
         Ok(forwarder)
@@ -156,7 +157,8 @@ impl ForwarderState {
     fn peer(&self, address: Ipv4Addr, config: TunnelPeer) -> Peer {
         // A peer index has 24 bits, which do not wrap within the lifetime of a process.
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
-        let (key, other) = (self.key.clone(), PublicKey::from(config.public_key));
+        let key = self.key.clone();
+        let other = PublicKey::from(config.public_key);
         let tunn = Tunn::new(key, other, None, None, index, Some(Arc::clone(&self.limiter)));
         Peer { address, config, index, tunn: Mutex::new(tunn) }
     }
@@ -255,7 +257,8 @@ fn wait(readable: BorrowedFd<'_>, stopped: &UnixStream) -> bool {
 }
 
 fn encrypt(shared: &ForwarderState, stopped: &UnixStream) {
-    let (mut packet, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
+    let mut packet = vec![0; PACKET_MAX];
+    let mut out = vec![0; PACKET_MAX + 256];
     while wait(shared.device.as_fd(), stopped) {
         for _ in 0..BURST {
             match (&shared.device).read(&mut packet) {
@@ -273,7 +276,8 @@ fn encrypt(shared: &ForwarderState, stopped: &UnixStream) {
 }
 
 fn decrypt(shared: &ForwarderState, stopped: &UnixStream) {
-    let (mut datagram, mut out) = (vec![0; PACKET_MAX], vec![0; PACKET_MAX + 256]);
+    let mut datagram = vec![0; PACKET_MAX];
+    let mut out = vec![0; PACKET_MAX + 256];
     while wait(shared.socket.as_fd(), stopped) {
         for _ in 0..BURST {
             match shared.socket.recv_from(&mut datagram) {

@@ -205,7 +205,8 @@ impl DeviceState {
 }
 
 fn read_allowed(attributes: &[WireguardAllowedIpAttr]) -> Option<(IpAddr, u8)> {
-    let (mut address, mut bits) = (None, None);
+    let mut address = None;
+    let mut bits = None;
     for attribute in attributes {
         match attribute {
             WireguardAllowedIpAttr::IpAddr(it) => address = Some(*it),

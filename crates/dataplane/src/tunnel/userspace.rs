@@ -259,7 +259,8 @@ fn text(error: &Error) -> String {
 }
 
 fn start(request: &StartRequest) -> Result<(TunnelStatus, Forwarder), Error> {
-    let (key, address) = (PrivateKey::from_bytes(request.key), request.address);
+    let key = PrivateKey::from_bytes(request.key);
+    let address = request.address;
     let namespace = Netns::find(&request.namespace)?.ok_or_else(|| Error::NoNetwork(request.namespace.clone()))?;
     let device = namespace.enter(|| tun::open(TUNNEL).map_err(Error::tunnel("create a device for encrypted networks")))?;
     let socket = listen(address).map_err(Error::tunnel(&format!("listen for encrypted networks on UDP {address}")))?;

@@ -272,7 +272,8 @@ fn it_listens_again_in_a_new_namespace() {
     }
     let namespace = fixture.bed.planes[0].namespace(NET).expect("the network's namespace");
     fixture.server.listen(NET, &namespace, &[GATEWAY.into()]).expect("a free port");
-    let (host, container) = (fixture.bed.full_name("h1"), fixture.bed.full_name("c3"));
+    let host = fixture.bed.full_name("h1");
+    let container = fixture.bed.full_name("c3");
     // Queries use the old link until the last socket of the old namespace closes.
     let is_there = || Command::new("ip").args(["-n", &container, "link", "show", "eth0"]).output().expect("ip").status.success();
     let started = Instant::now();

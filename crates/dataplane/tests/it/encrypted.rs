@@ -121,7 +121,8 @@ fn an_encrypted_network_never_sends_plaintext() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let wire = Capture::new(&host);
-    let (key_one, key_two) = (PrivateKey::random(), PrivateKey::random());
+    let key_one = PrivateKey::random();
+    let key_two = PrivateKey::random();
     let keys = [&key_one, &key_two];
 
     // Packets are dropped while the peer does not exist.
@@ -177,10 +178,13 @@ fn an_encrypted_network_never_sends_plaintext() {
 #[test]
 fn only_configured_peer_keys_are_accepted() {
     let mut bed = Testbed::new();
-    let (own, other, stranger) = (PrivateKey::random(), PrivateKey::random(), PrivateKey::random());
+    let own = PrivateKey::random();
+    let other = PrivateKey::random();
+    let stranger = PrivateKey::random();
     ensure(&mut bed.planes[0], &encrypted(1, [&own, &other]));
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &stranger]));
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
     let listener = one.enter(|| Ok(TcpListener::bind((ONE, 80)).expect("a port"))).expect("a namespace");
     assert!(!connects(&two, (ONE, 80)), "an unknown key was accepted");
     ensure(&mut bed.planes[1], &encrypted(2, [&own, &other]));
@@ -214,7 +218,8 @@ fn the_kernel_and_a_process_interoperate() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
     let wire = Capture::new(&host);
-    let (key_one, key_two) = (PrivateKey::random(), PrivateKey::random());
+    let key_one = PrivateKey::random();
+    let key_two = PrivateKey::random();
     let keys = [&key_one, &key_two];
     ensure(&mut bed.planes[1], &encrypted(2, keys));
     fs::remove_file(hidden).expect("a file");
@@ -225,7 +230,8 @@ fn the_kernel_and_a_process_interoperate() {
     });
     assert!(kinds[0].contains("wireguard") && kinds[1].contains("tun"), "{kinds:?}");
 
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
     let servers = [serve(&one, SECRET, 80, 2), serve(&two, SECRET, 80, 2)];
     for _ in 0..2 {
         assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
@@ -256,15 +262,19 @@ fn throughput() {
             }
             ensure(&mut bed.planes[usize::from(node) - 1], &state);
         }
-        let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+        let one = bed.container(1, ONE);
+        let two = bed.container(2, TWO);
         let listener = two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a port"))).expect("a namespace");
         let sender = std::thread::spawn(move || {
             let stream = one.enter(|| Ok(TcpStream::connect((TWO, 80)).expect("a connection"))).expect("a namespace");
-            let (end, block) = (Instant::now() + Duration::from_secs(5), vec![7; 1 << 17]);
+            let end = Instant::now() + Duration::from_secs(5);
+            let block = vec![7; 1 << 17];
             while Instant::now() < end && (&stream).write_all(&block).is_ok() {}
         });
         let (mut stream, _) = listener.accept().expect("a client");
-        let (begin, mut total, mut block) = (Instant::now(), 0_u64, vec![0; 1 << 17]);
+        let begin = Instant::now();
+        let mut total = 0_u64;
+        let mut block = vec![0; 1 << 17];
         loop {
             match stream.read(&mut block).expect("bytes") {
                 0 => break,

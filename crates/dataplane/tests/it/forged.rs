@@ -27,7 +27,8 @@ fn forger(bed: &Testbed, device: &str, vni: u32, mac: &str, to: &[Ipv4Addr]) {
 /// Returns whether a datagram arrives. The link is local, so a short timeout suffices.
 pub(crate) fn reaches(sender: &Netns, from: IpAddr, receiver: &Netns, to: SocketAddr) -> bool {
     let open = |namespace: &Netns, at: SocketAddr| namespace.enter(|| Ok(UdpSocket::bind(at).expect("a socket"))).expect("a namespace");
-    let (ours, theirs) = (open(sender, (from, 0).into()), open(receiver, to));
+    let ours = open(sender, (from, 0).into());
+    let theirs = open(receiver, to);
     theirs.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
     ours.send_to(b"?", to).expect("a route");
     match theirs.recv(&mut [0]) {
@@ -41,8 +42,12 @@ pub(crate) fn reaches(sender: &Netns, from: IpAddr, receiver: &Netns, to: Socket
 fn forged_packets_are_dropped() {
     let mut bed = Testbed::new();
     let prefix = bed.prefix(1).to_string();
-    let (host, other, behind) = (bed.pin("h1"), bed.pin("h2"), bed.pin("behind"));
-    let (host_name, other_name, behind_name) = (bed.full_name("h1"), bed.full_name("h2"), bed.full_name("behind"));
+    let host = bed.pin("h1");
+    let other = bed.pin("h2");
+    let behind = bed.pin("behind");
+    let host_name = bed.full_name("h1");
+    let other_name = bed.full_name("h2");
+    let behind_name = bed.full_name("behind");
     // Disable reverse path filtering, so that only the nftables rules can drop the packets.
     for setting in ["all", "default"] {
         let path = format!("/proc/sys/net/ipv4/conf/{setting}/rp_filter");

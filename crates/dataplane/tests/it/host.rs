@@ -54,7 +54,8 @@ fn a_port_in_use_on_loopback_is_published_on_other_addresses() {
 #[test]
 fn a_connection_from_a_published_port_does_not_close_it() {
     let mut bed = Testbed::new();
-    let (host, other) = (bed.pin("h1"), bed.pin("h2"));
+    let host = bed.pin("h1");
+    let other = bed.pin("h2");
     let listener = other.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).expect("a free port"))).expect("a namespace");
     let connect = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -76,7 +77,8 @@ fn a_connection_from_a_published_port_does_not_close_it() {
 #[test]
 fn a_published_port_stays_ours_while_the_agent_restarts() {
     let mut bed = Testbed::new();
-    let (client, host) = (bed.external_client(), bed.pin("h1"));
+    let client = bed.external_client();
+    let host = bed.pin("h1");
     assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
     let mut state = published();
     state.mesh.as_mut().expect("a mesh").ports.insert((Protocol::Tcp, 8081), PublishedPort { target: 80, backends: BTreeSet::new() });
@@ -118,7 +120,8 @@ fn sh(namespace: &Netns, command: &str) -> String {
 #[test]
 fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
     let mut bed = Testbed::new();
-    let (client, host) = (bed.external_client(), bed.pin("h1"));
+    let client = bed.external_client();
+    let host = bed.pin("h1");
     let chain = format!("{}-forward", bed.prefix(1));
     sh(&host, "iptables -w -P FORWARD DROP; iptables -w -A FORWARD -j REJECT");
     assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
@@ -168,7 +171,8 @@ fn a_neighbour_cannot_route_to_a_task() {
 #[test]
 fn each_repair_of_the_host_is_described() {
     let mut bed = Testbed::new();
-    let (host, uplink) = (bed.pin("h1"), format!("{}up", bed.prefix(1)));
+    let host = bed.pin("h1");
+    let uplink = format!("{}up", bed.prefix(1));
     // A lasting warning must not hide the repairs.
     let _occupant = host.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a namespace");
     assert_eq!(bed.planes[0].ensure(&published()).repairs, Vec::<String>::new());

@@ -53,7 +53,8 @@ fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
     for report in ensure(&mut bed) {
         assert_eq!((report.errors, report.warnings), (vec![], vec![]));
     }
-    let (one, two) = (bed.dual_container(1, ONE, v6(3)), bed.dual_container(2, TWO, v6(4)));
+    let one = bed.dual_container(1, ONE, v6(3));
+    let two = bed.dual_container(2, TWO, v6(4));
     (bed, one, two)
 }
 
@@ -115,7 +116,8 @@ fn external_changes_are_repaired() {
 fn a_published_port_preserves_the_ipv6_client_address() {
     let (mut bed, one, two) = dual_stack_testbed();
     let client = bed.pin("client");
-    let (entry, external_client) = (bed.full_name("h1"), bed.full_name("client"));
+    let entry = bed.full_name("h1");
+    let external_client = bed.full_name("client");
     ip(&format!("-n {external_client} link add eth0 type veth peer name out netns {entry}"));
     for (host, device, last) in [(&external_client, "eth0", 2), (&entry, "out", 1)] {
         ip(&format!("-n {host} addr add 2001:db8:1::{last}/64 dev {device} nodad"));

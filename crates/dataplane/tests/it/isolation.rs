@@ -12,7 +12,8 @@ const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 /// Creates a bridge on host 1 with a container at 172.30.`number`.2.
 fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, IpAddr) {
     let container = bed.pin(bridge);
-    let (host, name) = (bed.full_name("h1"), bed.full_name(bridge));
+    let host = bed.full_name("h1");
+    let name = bed.full_name(bridge);
     ip(&format!("-n {host} link add {bridge} up type bridge"));
     ip(&format!("-n {host} addr add 172.30.{number}.1/24 dev {bridge}"));
     ip(&format!("-n {host} link add port{number} up master {bridge} type veth peer name eth0 netns {name}"));

@@ -29,7 +29,8 @@ fn tasks_reach_each_other_and_a_vip_balances_connections() {
     let tasks = [(1, ONE), (2, TWO)];
     let services: [(_, &[_]); 1] = [(VIP, &[ONE, TWO])];
     ensure(&mut bed, &tasks, &services);
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
 
     let servers = [serve(&one, "one", 80, 6), serve(&two, "two", 80, 6)];
     assert_eq!(query(&one, (TWO, 80)), "two 10.0.1.3");
@@ -99,7 +100,8 @@ fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE, TWO])]);
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
     ensure(&mut bed, &tasks, &[(VIP, &[TWO])]);
     let server = serve(&two, "two", 80, 4);
     for _ in 0..4 {
@@ -121,7 +123,9 @@ fn a_connection_lasts_as_long_as_its_backend() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
     ensure(&mut bed, &tasks, &[(VIP, &[TWO])]);
-    let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
+    let client = bed.container(1, CLIENT);
     let listener = two.enter(|| Ok(TcpListener::bind((TWO, 80)).expect("a free port"))).expect("a namespace");
     let ours = client.enter(|| Ok(TcpStream::connect((VIP, 80)).expect("a connection"))).expect("a namespace");
     let (theirs, from) = listener.accept().expect("a client");
@@ -207,7 +211,8 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
         assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
         assert_eq!(plane.ensure(&state), Report::default(), "a second pass changed something");
     }
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
     for name in ["c3", "c4"] {
         ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name(name)));
     }
@@ -322,7 +327,8 @@ fn the_mesh_works_with_an_mtu_below_the_ipv6_minimum() {
     state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
     assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
     assert_eq!(bed.planes[0].ensure(&state), Report::default());
-    let (host, entry) = (bed.pin("h1"), format!("{}in", bed.prefix(1)));
+    let host = bed.pin("h1");
+    let entry = format!("{}in", bed.prefix(1));
     let path = host.enter(|| Ok(std::process::Command::new("ip").args(["route", "get", &TWO.to_string()]).output()));
     let path = String::from_utf8(path.expect("a namespace").expect("ip").stdout).expect("text");
     assert!(path.contains(&entry), "{path}");

@@ -61,7 +61,9 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
     ensure(&mut bed, &tasks, &[(VIP, &[ONE, TWO])]);
-    let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
+    let client = bed.container(1, CLIENT);
     echo(&one, "one");
     echo(&two, "two");
     let answers: BTreeSet<_> = (0..4).map(|_| query(&socket_in(&client, 0), (VIP, 53))).collect();
@@ -78,7 +80,8 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
 
 #[test]
 fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
-    let (vip, port) = ((VIP, 53), (Ipv4Addr::new(198, 51, 100, 1), 5353));
+    let vip = (VIP, 53);
+    let port = (Ipv4Addr::new(198, 51, 100, 1), 5353);
     for (is_ingress, to, answer) in [(false, vip, "two 10.0.1.5"), (true, port, "two 198.51.100.2")] {
         let mut bed = Testbed::new();
         ensure_network(&mut bed, &[(2, TWO), (1, CLIENT)], &[(VIP, &[])], is_ingress);
@@ -100,7 +103,8 @@ fn forwarded_vxlan_packets_still_get_nat() {
     let mut state = desired(1, &[(1, ONE)], &[]);
     state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
     assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
-    let (inside, other) = (bed.pin("h1"), bed.pin("h2"));
+    let inside = bed.pin("h1");
+    let other = bed.pin("h2");
     let rules = "add table ip other; add chain ip other post { type nat hook postrouting priority 100; }; \
                  add rule ip other post oifname wire masquerade";
     let loaded = inside.enter(|| Ok(std::process::Command::new("nft").arg(rules).status()));
@@ -117,7 +121,8 @@ fn a_published_udp_port_preserves_the_client_address() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
     ensure_network(&mut bed, &[(1, ONE), (2, TWO)], &[(VIP, &[ONE, TWO])], true);
-    let (one, two) = (bed.container(1, ONE), bed.container(2, TWO));
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
     for name in ["c3", "c4"] {
         ip(&format!("-n {} route replace default via 10.0.1.1", bed.full_name(name)));
     }
@@ -159,8 +164,11 @@ fn init(port: u16) -> Vec<u8> {
 fn sctp_associations_are_balanced() {
     let mut bed = Testbed::new();
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO])]);
-    let (one, two, client) = (bed.container(1, ONE), bed.container(2, TWO), bed.container(1, CLIENT));
-    let (client, backends) = (sctp_in(&client), [(sctp_in(&one), ONE), (sctp_in(&two), TWO)]);
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
+    let client = bed.container(1, CLIENT);
+    let client = sctp_in(&client);
+    let backends = [(sctp_in(&one), ONE), (sctp_in(&two), TWO)];
     for port in [5001, 5002] {
         client.send_to(&init(port), (VIP, 0)).expect("a route");
     }
@@ -186,7 +194,9 @@ fn listing(plane: &Dataplane) -> Vec<String> {
 #[test]
 fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
     let mut bed = Testbed::new();
-    let (client, host, prefix) = (bed.external_client(), bed.pin("h1"), bed.prefix(1));
+    let client = bed.external_client();
+    let host = bed.pin("h1");
+    let prefix = bed.prefix(1);
     let mut publish = |ports: &[u16], backends: &[Ipv4Addr]| {
         let mut state = desired(1, &[(1, ONE), (2, TWO)], &[]);
         let to = || PublishedPort { target: 53, backends: backends.iter().map(|task| IpAddr::V4(*task)).collect() };

@@ -39,7 +39,8 @@ impl Testbed {
             let namespace = bed.pin(&format!("h{host}"));
             bed.planes.push(bed.plane(host, namespace));
         }
-        let (one, two) = (bed.full_name("h1"), bed.full_name("h2"));
+        let one = bed.full_name("h1");
+        let two = bed.full_name("h2");
         ip(&format!("-n {one} link add wire type veth peer name wire netns {two}"));
         for (host, address) in [(&one, "192.0.2.1/24"), (&two, "192.0.2.2/24")] {
             ip(&format!("-n {host} addr add {address} dev wire"));
@@ -82,7 +83,8 @@ impl Testbed {
     /// Creates a client outside the cluster at 198.51.100.2. It reaches host 1 at 198.51.100.1.
     pub(crate) fn external_client(&mut self) -> Netns {
         let client = self.pin("client");
-        let (entry, external_client) = (self.full_name("h1"), self.full_name("client"));
+        let entry = self.full_name("h1");
+        let external_client = self.full_name("client");
         ip(&format!("-n {external_client} link add eth0 type veth peer name out netns {entry}"));
         ip(&format!("-n {external_client} addr add 198.51.100.2/24 dev eth0"));
         ip(&format!("-n {external_client} link set eth0 up"));
@@ -95,7 +97,8 @@ impl Testbed {
     pub(crate) fn container(&mut self, host: usize, address: Ipv4Addr) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
-        let (host_name, full) = (self.full_name(&format!("h{host}")), self.full_name(&name));
+        let host_name = self.full_name(&format!("h{host}"));
+        let full = self.full_name(&name);
         let link = self.planes[host - 1].create_link(NET, address, &full, None, 1450).expect("a link");
         ip(&format!("-n {host_name} link set {link} netns {full}"));
         ip(&format!("-n {full} link set {link} name eth0"));
@@ -108,7 +111,8 @@ impl Testbed {
     pub(crate) fn dual_container(&mut self, host: usize, address: Ipv4Addr, ipv6: Ipv6Addr) -> Netns {
         let name = format!("c{}", address.octets()[3]);
         let namespace = self.pin(&name);
-        let (host_name, full) = (self.full_name(&format!("h{host}")), self.full_name(&name));
+        let host_name = self.full_name(&format!("h{host}"));
+        let full = self.full_name(&name);
         let router = "fd00::1".parse().expect("an address");
         let task = TaskAddresses { ipv4: address, ipv6: Some((ipv6, router)) };
         let link = self.planes[host - 1].create_link(NET, task, &full, None, 1430).expect("a link");

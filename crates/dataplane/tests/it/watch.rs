@@ -19,7 +19,8 @@ async fn settle(watch: &swarm_dataplane::KernelWatch) {
 #[tokio::test(flavor = "multi_thread")]
 async fn detects_external_changes_and_ignores_container_links() {
     let mut bed = Testbed::new();
-    let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
+    let one = Ipv4Addr::new(10, 0, 1, 3);
+    let two = Ipv4Addr::new(10, 0, 1, 4);
     let mut state = desired(1, &[(1, one), (2, two)], &[(Ipv4Addr::new(10, 0, 1, 2), &[one, two])]);
     state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::new(), snat_address: None });
     assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());
@@ -87,7 +88,8 @@ async fn detects_external_changes_and_ignores_container_links() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_readers_can_read_events_concurrently() {
     let mut bed = Testbed::new();
-    let (one, two) = (Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(10, 0, 1, 4));
+    let one = Ipv4Addr::new(10, 0, 1, 3);
+    let two = Ipv4Addr::new(10, 0, 1, 4);
     assert_eq!(bed.planes[0].ensure(&desired(1, &[(1, one), (2, two)], &[])).errors, Vec::<String>::new());
     let mut watch = bed.planes[0].watch();
     watch.set_networks([NET].into_iter()).expect("a subscription");

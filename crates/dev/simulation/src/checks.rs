@@ -97,7 +97,8 @@ fn mesh_ports(state: &State) -> Result<(), String> {
 /// A node's CPUs are not oversubscribed, and no host port is used twice.
 fn resources(state: &State, node_id: NodeId) -> Result<(), String> {
     let Some(node) = state.node(node_id) else { return Ok(()) };
-    let (mut nano_cpus, mut ports) = (0, BTreeSet::new());
+    let mut nano_cpus = 0;
+    let mut ports = BTreeSet::new();
     for task in state.tasks_of_node(node_id).filter(|task| is_on_node(task)) {
         let Some(spec) = state.spec(task.spec) else { return Err(format!("task {} has no template", task.id)) };
         let reserved = spec.template.resources.as_ref().and_then(|r| r.reservations.as_ref());

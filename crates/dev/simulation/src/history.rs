@@ -74,7 +74,8 @@ impl Events {
 
     fn unlink(&mut self, operation: usize) {
         for at in [self.begin_of[operation], self.end_of[operation]] {
-            let (before, after) = (self.previous[at], self.next[at]);
+            let before = self.previous[at];
+            let after = self.next[at];
             (self.next[before], self.previous[after]) = (after, before);
         }
     }
@@ -82,7 +83,8 @@ impl Events {
     /// Undoes [`Self::unlink`]. Calls must be in reverse order.
     fn relink(&mut self, operation: usize) {
         for at in [self.end_of[operation], self.begin_of[operation]] {
-            let (before, after) = (self.previous[at], self.next[at]);
+            let before = self.previous[at];
+            let after = self.next[at];
             (self.next[before], self.previous[after]) = (at, at);
         }
     }

@@ -55,7 +55,8 @@ impl Intruder {
 
     async fn attack(&self, host_index: usize) {
         // The Raft ids of the initial managers are predictable.
-        let (to, raft_id) = (&addr(host_index), host_index as u64 + 1);
+        let to = &addr(host_index);
+        let raft_id = host_index as u64 + 1;
         let victim = node_id(rand::random_range(0..NODES));
         match rand::random_range(0..10) {
             0 | 1 => self.post(to, &format!("{}?to={raft_id}", paths::RAFT_VOTE), &forged_vote()).await,

@@ -137,10 +137,14 @@ impl Net {
     /// Delivers a body's chunks in order, each with a delay. The stream breaks after a long partition or when the sender crashes.
     pub(crate) fn stream_body(&self, body: Body, from: &str, to: &str) -> Body {
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-        let (net, from, to) = (self.clone(), from.to_owned(), to.to_owned());
+        let net = self.clone();
+        let from = from.to_owned();
+        let to = to.to_owned();
         tokio::spawn(forward(net.clone(), body, from.clone(), to.clone(), sender));
         let chunks = stream::unfold(Some(receiver), move |receiver| {
-            let (net, from, to) = (net.clone(), from.clone(), to.clone());
+            let net = net.clone();
+            let from = from.clone();
+            let to = to.clone();
             async move {
                 let mut receiver = receiver?;
                 match receiver.recv().await {
@@ -231,7 +235,8 @@ impl Connector {
         let dial = |kind: io::ErrorKind| RpcError::connect(to, kind);
         let broken = || RpcError::Broken { addr: to.to_owned(), reason: "the connection broke".into() };
         // Like TLS, check the server's certificate against this host's clock.
-        let (now, end) = (SystemTime::now(), topology::certificate_expiry_of(host_of(to)));
+        let now = SystemTime::now();
+        let end = topology::certificate_expiry_of(host_of(to));
         if self.peer != Peer::Anonymous && end < now {
             tokio::time::sleep(Duration::from_millis(1)).await;
             return Err(RpcError::Clock(ClockFault::expired(now, end)));

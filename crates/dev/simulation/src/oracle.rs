@@ -179,7 +179,8 @@ impl Oracle {
 
 impl Inner {
     fn committed(&mut self, host_index: usize, committed: &Committed) {
-        let (index, events) = (committed.index, &committed.events);
+        let index = committed.index;
+        let events = &committed.events;
         (host_index, index, events.len()).hash(&mut self.trace);
         match self.entries.get(&index) {
             None => drop(self.entries.insert(index, (host_index, events.clone()))),

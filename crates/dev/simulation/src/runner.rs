@@ -54,7 +54,8 @@ impl Printer {
     fn add(&mut self, seed: u64, output: Output) {
         self.pending.insert(seed, output);
         while let Some((seed, Output { status, stdout, stderr })) = self.pending.remove_entry(&self.next_seed) {
-            let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+            let stdout = String::from_utf8_lossy(&stdout);
+            let stderr = String::from_utf8_lossy(&stderr);
             if status.success() {
                 println!("{}", stdout.lines().last().unwrap_or_default());
             } else {

@@ -167,7 +167,8 @@ impl World {
         let result = self.bootstrap().and_then(|()| self.inject_faults()).and_then(|()| self.heal());
         result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", self.now, self.events.join("\n  ")))?;
         let (acknowledged, reads) = self.oracle.counts();
-        let (applied, trace) = (self.newest.applied(), self.oracle.trace());
+        let applied = self.newest.applied();
+        let trace = self.oracle.trace();
         let role_changes = self.operator.role_changes.load(Ordering::Relaxed);
         Ok(Report { acknowledged, reads, crashes: self.crashes, role_changes, applied, elapsed: self.now, trace })
     }
@@ -184,15 +185,20 @@ impl World {
         let knows_all =
             |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == INITIAL_MANAGERS;
         self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))?;
-        let (net, oracle, stop) = (self.net.clone(), self.oracle.clone(), Arc::clone(&self.clients_stop));
-        let (operator, has_networks) = (self.operator.clone(), self.has_networks);
+        let net = self.net.clone();
+        let oracle = self.oracle.clone();
+        let stop = Arc::clone(&self.clients_stop);
+        let operator = self.operator.clone();
+        let has_networks = self.has_networks;
         self.clients.start(async move {
             if has_networks {
                 operator.create_networks().await;
             }
             tokio::spawn(operator.run());
             for number in 0..CLIENTS {
-                let (net, oracle, stop) = (net.clone(), oracle.clone(), Arc::clone(&stop));
+                let net = net.clone();
+                let oracle = oracle.clone();
+                let stop = Arc::clone(&stop);
                 tokio::spawn(Client { number, managers: NODES, has_networks, net, oracle, stop }.run());
             }
         });

@@ -156,7 +156,8 @@ impl Cluster {
         self.until("all nodes ready", JOIN_TIMEOUT, || {
             let nodes = self.nodes()?;
             let ready = nodes.iter().filter(|node| node["Status"]["State"] == "ready");
-            let (ready, total) = (ready.count(), nodes.len());
+            let ready = ready.count();
+            let total = nodes.len();
             ensure!(ready == expected, "{ready} of {total} nodes are ready, not {expected}");
             let reachable = nodes.iter().filter(|node| node["ManagerStatus"]["Reachability"] == "reachable").count();
             ensure!(reachable == usize::from(managers), "{reachable} managers are reachable, not {managers}");

@@ -50,7 +50,8 @@ impl GoldenSet {
 
     /// Checks that a response to `GET /{kind}` has the recorded objects. It may have additional fields, and differ in the `ignored` ones.
     pub fn expect_objects(&self, kind: &str, response: Value, ignored: &[&str]) -> Result<()> {
-        let (expected, actual) = (self.objects(kind)?, into_list(response));
+        let expected = self.objects(kind)?;
+        let actual = into_list(response);
         let location = self.path(kind).display().to_string();
         ensure!(actual.len() == expected.len(), "{location}: {} objects, not {}", actual.len(), expected.len());
         let id_field = if kind == "networks" { "Id" } else { "ID" };

@@ -86,7 +86,9 @@ impl Switch {
     /// Creates a host's namespace and links it to the switch. The default route is `unreachable`, so connections out of the testbed fail at
     /// once.
     pub(crate) fn attach_host(&self, host: u8) -> Result<()> {
-        let (netns, switch, port) = (self.host_netns(host), self.netns(), port(host));
+        let netns = self.host_netns(host);
+        let switch = self.netns();
+        let port = port(host);
         ip(&["netns", "add", &netns])?;
         ip(&["-n", &netns, "link", "set", "lo", "up"])?;
         ip(&["-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;

@@ -33,7 +33,8 @@ fn three_hosts_with_a_dockerd_each() -> Result<()> {
         println!("{name}: {:?}", start.elapsed());
     }
 
-    let (name, dir) = (testbed.name().to_owned(), testbed.dir().to_owned());
+    let name = testbed.name().to_owned();
+    let dir = testbed.dir().to_owned();
     let start = Instant::now();
     drop(testbed);
     println!("down after {:?}", start.elapsed());
@@ -133,7 +134,9 @@ fn expect_graceful_stop(testbed: &Testbed, container: &str) -> Result<()> {
 }
 
 fn links_can_be_cut(testbed: &Testbed) -> Result<()> {
-    let (one, two, three) = (testbed.host(1), testbed.host(2), testbed.host(3));
+    let one = testbed.host(1);
+    let two = testbed.host(2);
+    let three = testbed.host(3);
     let server = one.docker(&["run", "-d", "--network", "host", WEB_1])?.ok()?;
     let connect_from = |from: &swarm_testkit::Host| from.connect((one.ip(), 8080), Duration::from_millis(300));
     until("a server", TIMEOUT, || connect_from(two))?;
@@ -205,7 +208,8 @@ fn a_killed_test_is_cleaned_up_after() -> Result<()> {
         .find_map(|line| line.ok()?.split_once("bed: ").map(|(_, rest)| rest.to_owned()))
         .context("the test ended without a bed")?;
     let (name, dir) = line.split_once(' ').context("name and directory")?;
-    let (name, dir) = (name.to_owned(), dir.to_owned());
+    let name = name.to_owned();
+    let dir = dir.to_owned();
     child.kill()?;
     child.wait()?;
     until("the sweep", TIMEOUT, || expect_removed(&name, Path::new(&dir)))

@@ -63,7 +63,8 @@ fn describe_imports(imports: &Imports<'_>, is_shown: impl Fn(&str, &str) -> bool
 }
 
 fn reachable_from<'a>(imports: &Imports<'a>, start: &'a str) -> BTreeSet<&'a str> {
-    let (mut reachable, mut stack) = (BTreeSet::new(), vec![start]);
+    let mut reachable = BTreeSet::new();
+    let mut stack = vec![start];
     while let Some(name) = stack.pop() {
         stack.extend(imports[name].iter().filter(|import| reachable.insert(**import)));
     }

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_cross_signed_chain_is_valid_under_both_roots() {
-        let (old, new) = (root(), root());
+        let old = root();
+        let new = root();
         let now = SystemTime::now();
         let cross = old.cross_sign(new.roots(), now).expect("signs");
         let node = credentials(&new, &cross);
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn an_unsuitable_new_root_is_rejected() {
-        let (old, now) = (root(), SystemTime::now());
+        let old = root();
+        let now = SystemTime::now();
         let check = |new: &RootCa, now| check_successor(new.roots(), old.roots(), now);
         assert!(matches!(check(&old, now), Err(CrossSignError::SameKey)));
         let late = now + Duration::from_secs(19 * 365 * 86_400 + 7200 + 86_400 * 5);

@@ -100,10 +100,14 @@ mod tests {
 
     #[test]
     fn only_a_certificate_that_matches_the_request_is_accepted() {
-        let (now, root, other) = (SystemTime::now(), RootCa::create(SystemTime::now()), RootCa::create(SystemTime::now()));
-        let (root, other) = (root.expect("a root"), other.expect("a root"));
+        let now = SystemTime::now();
+        let root = RootCa::create(SystemTime::now());
+        let other = RootCa::create(SystemTime::now());
+        let root = root.expect("a root");
+        let other = other.expect("a root");
         let csr = || NodeKey::generate().expect("a key").csr_pem().expect("a request");
-        let (requested, foreign) = (csr(), csr());
+        let requested = csr();
+        let foreign = csr();
         let subject = |node_id, role| NodeSubject { node_id, role, cluster_id: "c1", issued_from: None };
         let expected = subject("n1", Role::Worker);
         let signed = |ca: &RootCa, csr: &str, subject| ca.sign_csr(csr, subject, NODE_VALIDITY_DEFAULT, now).expect("signs");
@@ -119,7 +123,9 @@ mod tests {
     #[test]
     fn a_cross_certificate_must_be_signed_by_the_old_root() {
         let root = || RootCa::create(SystemTime::now()).expect("a root");
-        let (old, new, other) = (root(), root(), root());
+        let old = root();
+        let new = root();
+        let other = root();
         let cross = old.cross_sign(new.roots(), SystemTime::now()).expect("signs");
         new.check_cross_signed(&cross, old.roots()).expect("the old root signed it");
         assert!(new.check_cross_signed(&cross, other.roots()).is_err());

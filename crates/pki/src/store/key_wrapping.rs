@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn unsealing_needs_the_right_key_and_intact_data() {
-        let (wrapping_key, other) = (WrappingKey::from_bytes([7; 32]), WrappingKey::from_bytes([8; 32]));
+        let wrapping_key = WrappingKey::from_bytes([7; 32]);
+        let other = WrappingKey::from_bytes([8; 32]);
         let sealed = wrapping_key.seal("the key").unwrap();
         assert!(!sealed.contains("the key") && !sealed.contains(&BASE64.encode("the key")));
         assert_eq!(wrapping_key_name(&format!("chain\n{sealed}")), Some(wrapping_key.name().as_str()));

@@ -221,7 +221,8 @@ fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
     }
     let (world, _) = World::member();
     let manager = world.credentials_as("manager", Role::Manager);
-    let (wrapping_key, newer) = (crate::WrappingKey::from_bytes([1; 32]), crate::WrappingKey::from_bytes([2; 32]));
+    let wrapping_key = crate::WrappingKey::from_bytes([1; 32]);
+    let newer = crate::WrappingKey::from_bytes([2; 32]);
     let on_disk = || fs::read_to_string(world.store.path(KEY)).unwrap();
     world.store.save(&manager).unwrap();
     assert_eq!((world.store.active_wrapping_key().unwrap(), world.store.sealed_with().unwrap()), (None, None));

@@ -198,7 +198,8 @@ fn an_expired_server_certificate_reveals_a_wrong_clock() {
 
 #[test]
 fn certificates_of_another_root_are_refused_by_either_side() {
-    let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
+    let ours = Cluster::new(CLUSTER);
+    let theirs = Cluster::new(CLUSTER);
     // Same names, same cluster id, other key.
     let intruder = Arc::new(client_config(live(theirs.credentials("n7", Role::Manager)), ours.ca.roots()));
     let refused = handshake(&intruder, manager_server_name(), &ours.manager()).unwrap_err();
@@ -281,7 +282,8 @@ fn sessions_are_never_resumed() {
 
 #[test]
 fn both_roots_are_trusted_while_the_root_changes() {
-    let (old, new) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
+    let old = Cluster::new(CLUSTER);
+    let new = Cluster::new(CLUSTER);
     let both = RootBundle::from_pem(&[old.ca.cert_pem(), new.ca.cert_pem()].concat()).unwrap();
     let server = Arc::new(server_config(live(old.credentials("m1", Role::Manager)), &both));
     for cluster in [&old, &new] {
@@ -294,7 +296,8 @@ fn both_roots_are_trusted_while_the_root_changes() {
 
 #[test]
 fn received_chains_are_verified() {
-    let (ours, theirs) = (Cluster::new(CLUSTER), Cluster::new(CLUSTER));
+    let ours = Cluster::new(CLUSTER);
+    let theirs = Cluster::new(CLUSTER);
     let now = SystemTime::now();
     let verify = |credentials: &Credentials, at| ours.ca.roots().check_chain(credentials.chain(), at);
     let node = ours.credentials("n7", Role::Worker);

@@ -155,7 +155,8 @@ impl Loads {
 
     /// Subtracts the load of `old` and adds that of `new`.
     pub(crate) fn replace(&mut self, old: Option<&Task>, new: Option<&Task>, templates: &Templates) {
-        let (before, after) = (old.and_then(Footprint::of), new.and_then(Footprint::of));
+        let before = old.and_then(Footprint::of);
+        let after = new.and_then(Footprint::of);
         if before == after {
             return;
         }

@@ -245,7 +245,8 @@ fn capacity(subnet: &Subnet) -> u128 {
 /// Returns the first and the last allocatable address as integers.
 fn bounds(subnet: &Subnet) -> (u128, u128) {
     let all = subnet.subnet;
-    let (low, high) = (to_integer(all.network()), to_integer(all.broadcast()));
+    let low = to_integer(all.network());
+    let high = to_integer(all.broadcast());
     // Excludes the network and broadcast addresses, unless the subnet has no others.
     let (low, high) = if high - low >= 2 { (low + 1, high - 1) } else { (low, high) };
     match subnet.range {

@@ -57,7 +57,8 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         }
     }
     for port in endpoint.ports.iter_mut().filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port == 0) {
-        let (state, allocations) = (pass.state, &mut pass.allocations);
+        let state = pass.state;
+        let allocations = &mut pass.allocations;
         let free =
             |number: &u32| state.port_holder(port.protocol, *number).is_none() && !allocations.ports.contains(&(port.protocol, *number));
         match DYNAMIC_PORTS.clone().find(free) {

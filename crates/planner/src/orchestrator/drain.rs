@@ -23,7 +23,8 @@ pub(crate) fn slots_to_move(pass: &ServicePass<'_, '_>) -> BTreeSet<SlotKey> {
     if pass.is_global || pass.is_job {
         return BTreeSet::new(); // Their tasks stop at once, without a handover.
     }
-    let (planning, id) = (&pass.planning, pass.id);
+    let planning = &pass.planning;
+    let id = pass.id;
     let nodes = planning.drained.iter().filter(|node| planning.loads.of_service_on(id, **node).all > 0);
     let tasks = nodes.flat_map(|node| planning.state.tasks_of_node(*node));
     tasks.filter(|task| task.service_id == Some(id) && is_desired(task)).map(|task| SlotKey::of(task)).collect()

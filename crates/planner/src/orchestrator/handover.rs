@@ -91,7 +91,8 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
 /// The status of an unschedulable task is that of the previous pass.
 fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let Some(template) = pass.planning.template(task.spec) else { return false };
-    let (request, loads) = (PlacementRequest::of(pass.planning.state, pass.id, template), &*pass.planning.loads);
+    let request = PlacementRequest::of(pass.planning.state, pass.id, template);
+    let loads = &*pass.planning.loads;
     loads.nodes().any(|(node, _)| task.node_id.is_none_or(|own| own == node) && request.check(node, loads).is_ok())
 }
 

@@ -81,7 +81,8 @@ pub(crate) fn evictions(state: &State, id: NodeId, templates: &Templates) -> BTr
     let mut tasks: Vec<_> = state.tasks_of_node(id).filter(|t| is_on_node(t) && is_desired(t)).collect();
     tasks.sort_by_key(|t| (t.created_at, t.id));
     let total = &node.api.description.resources;
-    let (mut cpus, mut memory) = (total.nano_cpus, total.memory_bytes);
+    let mut cpus = total.nano_cpus;
+    let mut memory = total.memory_bytes;
     let mut generic = GenericUsage::default();
     let mut evicted = BTreeSet::new();
     for task in tasks {

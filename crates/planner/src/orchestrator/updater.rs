@@ -93,7 +93,8 @@ fn record_failure(pass: &mut ServicePass<'_, '_>, service: &Service, task: TaskI
 /// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the update until the operator changes the
 /// service.
 fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, settings: UpdateSettings) {
-    let (now, state) = (pass.planning.now, pass.planning.state);
+    let now = pass.planning.now;
+    let state = pass.planning.state;
     pass.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
@@ -287,7 +288,8 @@ fn inspect_slot(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service, set
         deadline: None,
         progressed_at: None,
     };
-    let (mut desired, mut outdated) = (0, 0);
+    let mut desired = 0;
+    let mut outdated = 0;
     for task in tasks.iter() {
         if is_desired(task) && !is_draining(task) {
             desired += 1;

@@ -69,7 +69,8 @@ impl<'a> PlacementRequest<'a> {
     }
 
     fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
-        let (required, total) = (self.template, &node.api.description.resources);
+        let required = self.template;
+        let total = &node.api.description.resources;
         let cpus = required.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= required.nano_cpus;
         let memory = required.memory_bytes <= 0 || total.memory_bytes - load.memory_bytes >= required.memory_bytes;
         if !(cpus && memory) {
@@ -167,7 +168,8 @@ impl Filter {
     }
 
     fn explain(self, count: u32) -> String {
-        let (phrase, nodes) = (self.phrase(), if count == 1 { "node" } else { "nodes" });
+        let phrase = self.phrase();
+        let nodes = if count == 1 { "node" } else { "nodes" };
         match self {
             Self::Ready => format!("{count} {nodes} {phrase}"),
             Self::MaxReplicas => phrase.to_owned(),

@@ -44,7 +44,8 @@ impl SpreadTree {
             let value = loads.node(rank.node.id).and_then(|load| load.node.as_deref()).map_or("", |node| key.value(node));
             by_value.entry(value).or_default().push(rank);
         }
-        let (mut children, mut order) = (Vec::new(), BinaryHeap::new());
+        let mut children = Vec::new();
+        let mut order = BinaryHeap::new();
         for nodes in by_value.into_values() {
             order.push(Reverse((nodes.iter().map(|rank| u64::from(rank.of_service)).sum(), children.len())));
             children.push(Self::build(nodes, deeper, loads));

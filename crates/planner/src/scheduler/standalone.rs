@@ -39,7 +39,8 @@ pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
     let template = template_of(placement);
-    let (mut templates, mut loads) = (Templates::default(), Loads::default());
+    let mut templates = Templates::default();
+    let mut loads = Loads::default();
     state.specs().for_each(|spec| templates.insert(spec));
     for (id, containers) in &placement.candidates {
         loads.set_node(*id, state.node(*id).cloned());
@@ -55,7 +56,8 @@ pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<
 }
 
 fn template_of(placement: &ContainerPlacement) -> Template {
-    let (constraints, platforms) = (placement.constraints.clone(), placement.platform.iter().cloned().collect());
+    let constraints = placement.constraints.clone();
+    let platforms = placement.platform.iter().cloned().collect();
     let mut template = Template::new(Arc::new(SharedSpec {
         id: SpecId::from_random([0; 16]),
         service_id: None,

@@ -54,7 +54,8 @@ fn a_failure_counts_for_the_update_though_the_clock_was_set_back() {
 #[test]
 fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() {
     let slowly = |spec: &mut ServiceSpec| {
-        let (delay, monitor) = (30_000_000_000, Some(100_000_000_000));
+        let delay = 30_000_000_000;
+        let monitor = Some(100_000_000_000);
         spec.update_config = Some(UpdateConfig { parallelism: 1, delay, monitor, ..UpdateConfig::default() });
     };
     // The update's start is either within the tolerated skew or already in the past.

@@ -81,7 +81,8 @@ fn new_tasks_get_an_address_or_stay_pending() {
 /// Adds a subnet to an unused network.
 fn add_subnet(world: &mut World, network: NetworkId, cidr: &str, gateway: &str) {
     let mut wider = (**world.state.network(network).expect("is stored")).clone();
-    let (subnet, gateway) = (cidr.parse().expect("a subnet"), gateway.parse().expect("an address"));
+    let subnet = cidr.parse().expect("a subnet");
+    let gateway = gateway.parse().expect("an address");
     wider.subnets.push(Subnet { subnet, gateway, range: None, reserved: std::collections::BTreeMap::new() });
     world.commit(Actor::Operator, vec![Change::update(Object::Network(Arc::new(wider)))]);
 }
@@ -324,7 +325,8 @@ fn the_subnet_of_a_removed_network_is_reused_when_no_other_is_free() {
 fn address_allocation_does_not_change_the_network_version() {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
-    let (version, changed) = (world.state.network(blue).map(|n| n.version), world.state.changed(Table::Networks));
+    let version = world.state.network(blue).map(|n| n.version);
+    let changed = world.state.changed(Table::Networks);
     let world = world.service_with("web", 3, on(blue)).settled();
     let after = world.state.network(blue).expect("is there");
     assert!(!after.cursors.is_empty());

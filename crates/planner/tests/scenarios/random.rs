@@ -392,7 +392,8 @@ proptest! {
             spec.update_config = has_policy.then(|| UpdateConfig { parallelism, order, ..UpdateConfig::default() });
         });
         let mut chaos = Chaos { world: world.settled(), shrunk: BTreeSet::new(), nodes: 4, services: 1 };
-        let (mut images, mut log) = (1, String::new());
+        let mut images = 1;
+        let mut log = String::new();
         // Slots that scaling added, and that do not run yet.
         let mut excused: BTreeSet<u64> = BTreeSet::new();
         let mut known: BTreeSet<u64> = (1..=8).collect();

@@ -174,7 +174,8 @@ fn stale_and_foreign_reports_change_nothing() {
     let mut world = World::with_nodes(2).service("web", 1).settled();
     let task = world.newest("web.1");
     let status = |state| TaskStatus { state, ..TaskStatus::default() };
-    let (own, other) = (world.node_id("n1"), world.node_id("n2"));
+    let own = world.node_id("n1");
+    let other = world.node_id("n2");
     let unknown_task = TaskId::from_random([9; 16]);
     let reports = [(task.id, status(TaskState::Starting)), (unknown_task, status(TaskState::Failed))];
     let recorded = record_statuses(&world.state, own, &reports, world.now);

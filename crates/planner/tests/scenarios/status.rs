@@ -59,7 +59,8 @@ fn a_removed_node_stays_listed_until_its_certificate_expires() {
     let mut world = World::with_nodes(2);
     world.history_limit(5); // Creates the cluster object.
     world.edit_node("n1", |n| n.certificate_until = swarm_types::Timestamp::from_nanos(1_700_000_100_000_000_000));
-    let (n1, n2) = (world.node_id("n1"), world.node_id("n2"));
+    let n1 = world.node_id("n1");
+    let n2 = world.node_id("n2");
     world.remove_node("n1");
     world.remove_node("n2");
     let removed = &world.state.cluster().expect("the cluster exists").removed_nodes;

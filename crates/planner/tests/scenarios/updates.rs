@@ -334,7 +334,9 @@ fn no_rollback_goes_to_a_spec_whose_secret_or_config_is_gone() {
     };
     let config =
         Config { id: ConfigId::from_random([3; 16]), version: Version::default(), created_at: time, updated_at: time, spec: payload("c") };
-    let (old, new, config) = (secret(1, "a"), secret(2, "b"), Arc::new(config));
+    let old = secret(1, "a");
+    let new = secret(2, "b");
+    let config = Arc::new(config);
     let container = |spec: &mut ServiceSpec, secret: &Secret, configs: Vec<ConfigReference>| {
         let container = spec.task_template.container_spec.get_or_insert_default();
         let reference = SecretReference { secret_id: secret.id.to_string(), secret_name: secret.spec.name.clone(), file: None };

@@ -32,7 +32,8 @@ impl<C: RaftTypeConfig<NodeId = u64>> RaftLog<C> {
     pub async fn open(dir: &Path, keys: &Keys) -> Result<RaftLog<C>, LogError> {
         let dir = dir.to_path_buf();
         let path = dir.join(LOG_DIR);
-        let (sealer, database) = (keys.sealer(), path.clone());
+        let sealer = keys.sealer();
+        let database = path.clone();
         let opened = tokio::task::spawn_blocking(move || {
             wipe::remove_discarded(&dir, LOG_DIR)?;
             start(Box::new(SledBackend::open(&database)?), sealer)

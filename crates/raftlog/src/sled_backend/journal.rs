@@ -173,7 +173,8 @@ fn next_frame(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (number, rest) = rest.split_first_chunk::<8>()?;
     let (found, rest) = rest.split_first_chunk::<CHECKSUM_BYTES>()?;
-    let (length, number) = (u32::from_be_bytes(*length), u64::from_be_bytes(*number));
+    let length = u32::from_be_bytes(*length);
+    let number = u64::from_be_bytes(*number);
     let (body, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
     (checksum(length, number, body) == *found).then_some((number, body, after))
 }

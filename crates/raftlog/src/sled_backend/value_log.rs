@@ -69,7 +69,8 @@ impl ValueLog {
             let name = entry.map_err(files::failed("list", dir))?.file_name();
             numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
         }
-        let (first, last) = (numbers.iter().copied().min().unwrap_or(0), numbers.iter().copied().max().unwrap_or(0));
+        let first = numbers.iter().copied().min().unwrap_or(0);
+        let last = numbers.iter().copied().max().unwrap_or(0);
         let log = Self { dir: dir.to_path_buf(), files: Mutex::new(FileRange { first, last, open: None }) };
         // The previous process may have exited after a failed sync.
         files::drop_page_cache(&log.path(last))?;

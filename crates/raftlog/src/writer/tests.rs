@@ -182,7 +182,9 @@ fn purged_entries_are_deleted_after_the_purge_is_durable() {
         writer.purge_step(7);
         assert_eq!(writer.purge_upto, Some(7));
     }
-    let (write, durable, done) = (append(9), true, None);
+    let write = append(9);
+    let durable = true;
+    let done = None;
     assert!(sender.try_send(WriteRequest { write, durable, done }).is_ok());
     let request = writer.next().unwrap();
     writer.perform(vec![request]);

@@ -71,7 +71,9 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn new() -> Self {
         let mut state = State::default();
-        let (node_id, web, first) = (id(1), id(1), id(1));
+        let node_id = id(1);
+        let web = id(1);
+        let first = id(1);
         let changes = vec![
             Change::create(Object::Node(Arc::new(node(1)))),
             Change::create(Object::Spec(Arc::new(spec(1, "web")))),

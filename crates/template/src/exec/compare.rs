@@ -135,7 +135,8 @@ fn integer(value: &Value) -> i128 {
 }
 
 pub(super) fn less(a: &Item, b: &Item) -> Result<bool> {
-    let (a, b) = (&a.value, &b.value);
+    let a = &a.value;
+    let b = &b.value;
     if kind(a) == Kind::Other || kind(b) == Kind::Other {
         return not_ordered();
     }

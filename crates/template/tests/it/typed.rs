@@ -37,7 +37,8 @@ fn objects_print_as_docker_prints_them() {
             None => Err(case["error"].as_str().unwrap().to_string()),
         };
         if got != want {
-            let (kind, object) = (&case["kind"], &case["object"]);
+            let kind = &case["kind"];
+            let object = &case["object"];
             wrong.push(format!("{kind} {object} {}\n   want {want:?}\n   got  {got:?}", case["template"]));
         }
     }

@@ -90,7 +90,8 @@ impl AddressUsage {
 }
 
 fn count_subnet(subnet: &Subnet, held: &[IpAddr]) -> SubnetStatus {
-    let (all, range) = (subnet.subnet, subnet.range.unwrap_or(subnet.subnet));
+    let all = subnet.subnet;
+    let range = subnet.range.unwrap_or(subnet.subnet);
     let mut used: BTreeSet<IpAddr> = held.iter().chain(subnet.reserved.values()).copied().filter(|address| all.contains(address)).collect();
     used.extend([all.network(), subnet.gateway]);
     used.extend(Some(all.broadcast()).filter(IpAddr::is_ipv4));

@@ -34,7 +34,8 @@ mod tests {
             spec.endpoint_spec = Some(EndpointSpec { mode: None, ports: vec![port] });
             check_engine_networks(&spec)
         };
-        let (host, ingress) = (PublishMode::Host, PublishMode::Ingress);
+        let host = PublishMode::Host;
+        let ingress = PublishMode::Ingress;
         for fine in [&["host"][..], &["bridge"], &["bridge", "net"], &["net"]] {
             assert_eq!(check(fine, &[], host), Ok(()), "{fine:?}");
         }

@@ -72,7 +72,9 @@ fn check_kind<'a>(
             return Err(InvalidReference::NoFileName(kind));
         }
         if let Some(first) = taken.insert(&file.name, name) {
-            let (first, second, target) = (first.to_owned(), name.to_owned(), file.name.clone());
+            let first = first.to_owned();
+            let second = name.to_owned();
+            let target = file.name.clone();
             return Err(InvalidReference::Conflict { kind, first, second, target });
         }
     }

@@ -103,7 +103,8 @@ pub(super) fn check_references_exist(state: &State, container: Option<&Container
 }
 
 fn guard_references<'a, K: PayloadKind>(state: &State, references: impl Iterator<Item = (&'a str, &'a str)>) -> ApiResult<Vec<Guard>> {
-    let (mut guards, mut names) = (Vec::new(), Vec::new());
+    let mut guards = Vec::new();
+    let mut names = Vec::new();
     for (id, name) in references {
         let found = K::parse(id).and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
         match found {

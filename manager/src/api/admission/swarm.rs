@@ -101,7 +101,8 @@ impl StatefulSteps for UpdateSwarm {
 
 /// Creates, rotates or removes the unlock key to match the spec. `rotate` has no effect while autolock is off.
 fn update_unlock_key(cluster: &mut Cluster, rotate: bool) {
-    let (is_enabled, autolock) = (cluster.api.spec.encryption_config.auto_lock_managers, &mut cluster.autolock);
+    let is_enabled = cluster.api.spec.encryption_config.auto_lock_managers;
+    let autolock = &mut cluster.autolock;
     let key = match (is_enabled, &autolock.key) {
         (true, Some(_)) if !rotate => return,
         (false, None) => return,

@@ -120,10 +120,8 @@ async fn roles_change_unless_that_leaves_too_few_managers() {
         (node.api.spec.role, node.role)
     };
     let refused = |text: &str| (StatusCode::BAD_REQUEST, format!("rpc error: code = FailedPrecondition desc = {text}"));
-    let (last, quorum) = (
-        refused("attempting to demote the last manager of the swarm"),
-        refused("can't remove member from the raft: this would result in a loss of quorum"),
-    );
+    let last = refused("attempting to demote the last manager of the swarm");
+    let quorum = refused("can't remove member from the raft: this would result in a loss of quorum");
     assert_eq!(change("m1", 1, "worker").await, last);
     world.put(Object::Node(Arc::new(node(3, "m2", Role::Manager)))).await;
     world.put(Object::Node(Arc::new(node(4, "m3", Role::Manager)))).await;

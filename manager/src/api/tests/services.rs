@@ -223,7 +223,8 @@ async fn concurrent_services_may_share_host_ports() {
     let world = Arc::new(World::new());
     let port = |n: u32| json!([{"TargetPort": 80, "PublishedPort": n, "PublishMode": "host"}]);
     let tries = (0..40u32).map(|n| {
-        let (world, body) = (Arc::clone(&world), with(spec(&format!("s{n}")), "/EndpointSpec/Ports", port(8000 + n % 2)));
+        let world = Arc::clone(&world);
+        let body = with(spec(&format!("s{n}")), "/EndpointSpec/Ports", port(8000 + n % 2));
         tokio::spawn(async move { world.post("/services/create", &body).await })
     });
     for result in futures_util::future::join_all(tries).await {

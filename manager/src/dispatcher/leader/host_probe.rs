@@ -23,7 +23,8 @@ const DEAD_HOSTS_QUEUED_MAX: usize = 64;
 pub(super) fn find_dead_hosts(store: &Store, link: &Arc<dyn LeaderLink>) -> mpsc::Receiver<NodeId> {
     let (dead_tx, dead_rx) = mpsc::channel(DEAD_HOSTS_QUEUED_MAX);
     for peer in store.peers().into_iter().filter(|peer| !peer.leader) {
-        let (dead_tx, link) = (dead_tx.clone(), Arc::clone(link));
+        let dead_tx = dead_tx.clone();
+        let link = Arc::clone(link);
         tokio::spawn(async move {
             // Both are cancel-safe.
             tokio::select! {

@@ -199,7 +199,9 @@ impl LeaderTerm {
         let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
         let extension = restored_at.map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
         let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
-        let (started_at, dead_hosts, writes) = (clock.now(), find_dead_hosts(store, link), NodeWrites::default());
+        let started_at = clock.now();
+        let dead_hosts = find_dead_hosts(store, link);
+        let writes = NodeWrites::default();
         Self {
             store: store.clone(),
             timing,
@@ -292,7 +294,8 @@ impl LeaderTerm {
     }
 
     fn handle(&mut self, LeaderRequest { message, response_tx }: LeaderRequest) {
-        let (grace, at) = (self.grace(), self.clock.now());
+        let grace = self.grace();
+        let at = self.clock.now();
         match message {
             LeaderMessage::Register { node_id, session_id, description, addr, data_path_addr, tunnel } => {
                 if self.store.state().node(node_id).is_none() {

@@ -22,7 +22,8 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(stored: &Node, c
         claimed.tunnel = stored.tunnel;
     }
     // The hostname selects a node in constraints. A new node may have any hostname, because the operator has admitted it.
-    let (old, new) = (&stored.api.description.hostname, &mut claimed.api.description.hostname);
+    let old = &stored.api.description.hostname;
+    let new = &mut claimed.api.description.hostname;
     if !old.is_empty() && old != new {
         // Constraints ignore case. An empty name would make the next claim look like a new node's.
         let holder = others().find(|other| other.api.description.hostname.to_lowercase() == new.to_lowercase());
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_claim_never_displaces_that_of_another_node() {
-        let (stored, others) = (node(1, NodeState::Ready), [node(2, NodeState::Ready), node(3, NodeState::Down)]);
+        let stored = node(1, NodeState::Ready);
+        let others = [node(2, NodeState::Ready), node(3, NodeState::Down)];
         let check = |what: &str, is_stored: bool, claim: &dyn Fn(&mut Node)| {
             let mut claimed = stored.clone();
             claim(&mut claimed);

@@ -172,7 +172,8 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
         return (LeaderResponse::Failed(error.to_string()), removed);
     }
     for _ in 0..CONFLICT_RETRIES_MAX {
-        let (state, at) = (store.state(), now());
+        let state = store.state();
+        let at = now();
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
         removed.clear();
         for write in writes {

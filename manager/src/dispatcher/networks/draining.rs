@@ -58,7 +58,8 @@ impl PendingDrains {
         if let Some(wait) = waits.iter().find(|(same, _)| *same == removal).and_then(|(_, wait)| wait.upgrade()) {
             return wait;
         }
-        let (shared, owned) = (Arc::clone(shared), removal.clone());
+        let shared = Arc::clone(shared);
+        let owned = removal.clone();
         let wait = async move {
             tokio::join!(wait_for_local_drain(&shared, &owned), shared.link.wait_for_remote_drain(&owned));
         }
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_removal_counts_as_applied_once_it_is_processed_and_confirmed() {
-        let (blue, green) = (NetworkId::from_random([1; 16]), NetworkId::from_random([2; 16]));
+        let blue = NetworkId::from_random([1; 16]);
+        let green = NetworkId::from_random([2; 16]);
         let removal = EndpointsRemoved { networks: [blue].into(), index: 10 };
         let progress = |networks: &[NetworkId], processed, sent, applied| NetworkProgress {
             networks: networks.iter().copied().collect(),

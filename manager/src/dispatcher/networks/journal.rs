@@ -42,7 +42,9 @@ impl EntryEffect {
     /// `committed` must not be a snapshot. The caller starts a new journal for that.
     pub(crate) fn of(committed: &Committed) -> Self {
         let rows = ChangedRows::of(committed);
-        let (changes, networks, state) = (rows.count(), rows.network_ids(), &committed.state);
+        let changes = rows.count();
+        let networks = rows.network_ids();
+        let state = &committed.state;
         let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
         let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
         let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };

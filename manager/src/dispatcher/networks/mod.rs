@@ -39,7 +39,8 @@ impl ChangedRows {
     fn add_event(&mut self, event: &Event, state: &State) {
         match (&event.key, &event.old, &event.new) {
             (Key::Task(id), old, new) => {
-                let (old, new) = (as_task(old.as_ref()), as_task(new.as_ref()));
+                let old = as_task(old.as_ref());
+                let new = as_task(new.as_ref());
                 if old.map(visible_fields) != new.map(visible_fields) {
                     let service = old.or(new).and_then(|t| t.service_id);
                     for network in old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network) {

@@ -362,7 +362,8 @@ impl Session {
         }
         if let Some(mut assign) = assign {
             (assign.generation, assign.from) = (self.in_epoch(assign.generation), assign.from.map(|from| self.in_epoch(from)));
-            let (generation, rest) = (assign.generation, assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE));
+            let generation = assign.generation;
+            let rest = assign.payloads.split_off(PAYLOAD_BYTES_PER_MESSAGE);
             self.send(&FromManager::Assign(Box::new(assign))).await?;
             for payloads in rest {
                 let more = Assignment { payloads, ..Assignment::empty(Some(generation), generation) };

@@ -74,7 +74,9 @@ async fn record_entries(
         };
         // Computed outside the journal's lock, which the sessions need.
         let effect = EntryEffect::of(&committed);
-        let (nodes, networks, changes_data_path) = (effect.nodes.clone(), effect.networks.clone(), effect.changes_data_path());
+        let nodes = effect.nodes.clone();
+        let networks = effect.networks.clone();
+        let changes_data_path = effect.changes_data_path();
         shared.journal.lock().expect("the lock is not poisoned").push(&committed.state, effect);
         shared.progress.send_replace(());
         if !is_bulk_entry(&committed.events) {
@@ -109,7 +111,8 @@ async fn wake_after_bulk_entries(shared: &DispatcherState, mut networks_rx: mpsc
     let mut pending: Option<BTreeSet<NetworkId>> = None;
     loop {
         let Some(mut networks) = (if pending.is_some() { pending.take() } else { networks_rx.recv().await }) else { return };
-        let (started_at, mut longest_gap) = (Instant::now(), None::<Duration>);
+        let started_at = Instant::now();
+        let mut longest_gap = None::<Duration>;
         loop {
             let deadline = started_at + if networks.is_empty() { MERGE_TIME_MAX } else { NETWORK_MERGE_TIME_MAX };
             let pause = longest_gap.map_or(PAUSE_MAX, |gap| (gap * GAPS_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));

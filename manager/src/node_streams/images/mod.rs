@@ -86,7 +86,8 @@ impl NodeStreams {
 
     /// Returns the sources for any caller. The sources of a tag are all trusted.
     async fn search(&self, query: &ImageQuery) -> FindImageResponse {
-        let (state, name) = (self.store.state(), &query.name);
+        let state = self.store.state();
+        let name = &query.name;
         let settings = SharingSettings::of(&state);
         let deadline = Instant::now() + SEARCH_TIMEOUT;
         let ask = async |method, nodes| {
@@ -120,7 +121,8 @@ impl NodeStreams {
             return Err(CallError::new(StatusCode::TOO_MANY_REQUESTS, "this node searches for too many images"));
         }
         let (_, _, search) = searches.entry(query.clone()).or_insert_with(|| {
-            let (streams, query) = (self.clone(), query.clone());
+            let streams = self.clone();
+            let query = query.clone();
             (Instant::now(), caller, async move { streams.search(&query).await }.boxed().shared())
         });
         Ok(search.clone())

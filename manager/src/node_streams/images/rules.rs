@@ -171,7 +171,8 @@ mod tests {
         for (number, image, state) in
             [(2, "shop@1", TaskState::Preparing), (3, "shop@1", TaskState::Failed), (4, "shop", TaskState::Running)]
         {
-            let (service, mut spec) = (ServiceId::from_random([number; 16]), swarm_fixtures::spec(SpecId::from_random([number; 16])));
+            let service = ServiceId::from_random([number; 16]);
+            let mut spec = swarm_fixtures::spec(SpecId::from_random([number; 16]));
             spec.service_id = Some(service);
             spec.template.container_spec = Some(ContainerSpec { image: name(image).to_string(), ..ContainerSpec::default() });
             let mut task = swarm_fixtures::task(TaskId::from_random([number; 16]), spec.id, now);

@@ -58,7 +58,8 @@ pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<C
 /// not sign, even if they are not a quorum.
 pub(crate) async fn check_clock_for_signing(store: &Store, peers: &Peers, raft_id: u64, validity: Duration) -> Result<(), ClockFault> {
     ClockFault::before_first_swarm(SystemTime::now()).map_or(Ok(()), Err)?;
-    let (mut responses, mut others) = (query_peer_clocks(store, peers, raft_id), Vec::new());
+    let mut responses = query_peer_clocks(store, peers, raft_id);
+    let mut others = Vec::new();
     while let Some(other) = responses.next().await {
         if matches!(other, PeerClock::Time(time) if difference(time, SystemTime::now()) <= DIFFERENCE_MAX) {
             return Ok(());

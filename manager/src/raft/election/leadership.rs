@@ -21,7 +21,8 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes the leadership until Raft stops.
 pub(crate) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch::Sender<Leadership>, is_transferring: Arc<AtomicBool>) {
-    let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
+    let mut metrics = raft.metrics();
+    let mut roles = raft.server_metrics();
     // The term in which this member leads, and its last log index at the start of that term. The member must apply the log up to there
     // before it acts as the leader.
     let mut term_start: Option<(u64, u64)> = None;

@@ -163,7 +163,8 @@ mod tests {
     async fn a_candidate_waits_for_a_manager_with_a_longer_log() {
         let requests = VoteRequests::default();
         let timeout = ElectionTimeout::new(300..500, requests.clone());
-        let (vote, log_end) = (Vote::new(2, 1), |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index)));
+        let vote = Vote::new(2, 1);
+        let log_end = |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index));
         let refusal = async { Ok::<_, ()>(VoteResponse::new(vote, log_end(8), false)) };
         requests.observe(&VoteRequest::new(vote, log_end(7)), refusal).await.expect("is passed on");
         assert_within(&timeout, 0, 1200..2000);

@@ -55,7 +55,8 @@ async fn announce(node: &RaftNode, request: &RaftJoinRequest, mut contacts: Vec<
         let response = timeout(REQUEST_TIMEOUT, node.peers.call::<_, AnnounceResponse>(&addr, paths::RAFT_ANNOUNCE, request)).await.ok()?;
         response.inspect_err(|error| tracing::debug!(addr, %error, "a manager did not accept this manager's address")).ok()
     };
-    let (mut contacted, mut responses) = (BTreeSet::from([request.addr.clone()]), FuturesUnordered::new());
+    let mut contacted = BTreeSet::from([request.addr.clone()]);
+    let mut responses = FuturesUnordered::new();
     let mut is_accepted = others.iter().all(|peer| !peer.voter);
     loop {
         responses.extend(contacts.drain(..).filter(|addr| contacted.insert(addr.clone())).map(send));

@@ -19,7 +19,8 @@ pub(crate) async fn vote(node: &RaftNode, mut request: VoteRequest<u64>) -> Resu
     if !node.is_voter() {
         let raft_id = node.raft_id;
         let memberships = node.raft.with_raft_state(move |state| {
-            let (joint, new) = (state.membership_state.committed(), state.membership_state.effective());
+            let joint = state.membership_state.committed();
+            let new = state.membership_state.effective();
             joint.log_id().zip(*new.log_id()).filter(|_| new.voter_ids().all(|id| id != raft_id))
         });
         if let (Some((joint, new)), Some(log_end)) = (memberships.await?, request.last_log_id)

@@ -134,7 +134,8 @@ impl Membership {
             self.leave_joint_consensus().await?;
             self.change(ChangeMembers::AddVoterIds(BTreeSet::from([request.raft_id])), true).await?;
         }
-        let (id, addr) = (request.raft_id, &request.addr);
+        let id = request.raft_id;
+        let addr = &request.addr;
         self.update_node(request.node_id, now, |node| {
             node.raft_id = Some(id);
             node.manager_addr = Some(addr.clone());
@@ -408,7 +409,8 @@ async fn role_changed(events: &mut broadcast::Receiver<Arc<Committed>>) {
 /// Checks that a majority of the remaining voters is reachable.
 fn check_remaining_quorum(peers: &[Peer], leaving: &BTreeSet<u64>) -> Result<(), MembershipError> {
     let rest = || peers.iter().filter(|p| p.voter && !leaving.contains(&p.raft_id));
-    let (others, reachable) = (rest().count(), rest().filter(|p| p.reachable == Some(true)).count());
+    let others = rest().count();
+    let reachable = rest().filter(|p| p.reachable == Some(true)).count();
     match others {
         0 => Err(MembershipError::LastManager),
         _ if reachable < others / 2 + 1 => Err(MembershipError::LosesQuorum),

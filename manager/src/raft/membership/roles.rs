@@ -68,7 +68,8 @@ mod tests {
     }
 
     fn peer(n: u8, leader: bool, reachable: bool) -> Peer {
-        let (node_id, raft_id) = (id(n), u64::from(n));
+        let node_id = id(n);
+        let raft_id = u64::from(n);
         Peer { node_id, raft_id, addr: format!("10.0.0.{n}:2377"), voter: true, leader, reachable: Some(reachable) }
     }
 

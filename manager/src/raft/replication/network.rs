@@ -115,7 +115,8 @@ impl PeerClient {
         A: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
-        let (addr, path) = (self.peers.current_addr(self.target, &self.addr), path_to(path, self.target));
+        let addr = self.peers.current_addr(self.target, &self.addr);
+        let path = path_to(path, self.target);
         let call = self.peers.call_encoded::<Result<A, RaftError<u64, E>>>(&addr, &path, message);
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(Ok(response))) => Ok(response),
@@ -189,7 +190,8 @@ fn must_back_off(error: &RpcError) -> bool {
 
 impl PeerClient {
     async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
-        let (vote, before) = (rpc.vote, rpc.prev_log_id);
+        let vote = rpc.vote;
+        let before = rpc.prev_log_id;
         let (Some(pipeline), last) = (self.pipeline.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
             return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await;
         };

@@ -96,7 +96,9 @@ impl BatchCollector {
             None => Some(self.queue.recv().await?),
         };
         let started_at = Instant::now();
-        let (mut batches, mut changes, mut bytes) = (Vec::new(), 0, 0);
+        let mut batches = Vec::new();
+        let mut changes = 0;
+        let mut bytes = 0;
         while let Some(queued) = next {
             (changes, bytes) = (changes + queued.batch.change_count(), bytes + queued.batch.byte_count());
             let is_full = batches.len() == BATCHES_PER_ENTRY_MAX || changes > CHANGES_PER_ENTRY_MAX || bytes > BYTES_PER_ENTRY_MAX;
@@ -137,7 +139,8 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
         // Submitting in this loop keeps the entries in order. Only the wait is spawned.
         match raft.client_write_ff(Proposal::new(contents)).await {
             Ok(written) => {
-                let (raft, pipeline) = (raft.clone(), Arc::clone(&pipeline));
+                let raft = raft.clone();
+                let pipeline = Arc::clone(&pipeline);
                 tokio::spawn(async move {
                     let stopped = "consensus stopped, and it is not known whether the change was stored";
                     // openraft never responds for an entry that a snapshot from a new leader replaced. The timeout releases the permit.

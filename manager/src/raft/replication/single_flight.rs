@@ -41,7 +41,8 @@ impl<T: Clone + Send + Sync + 'static> SingleFlight<T> {
         if let Some(next) = flights.next.as_ref().and_then(WeakShared::upgrade) {
             return next;
         }
-        let (this, before) = (Arc::clone(self), flights.last.as_ref().and_then(WeakShared::upgrade));
+        let this = Arc::clone(self);
+        let before = flights.last.as_ref().and_then(WeakShared::upgrade);
         let flight = async move {
             if let Some(before) = before {
                 before.await;

@@ -78,7 +78,8 @@ impl Compaction {
     /// `snapshot`: the index after the last entry in the newest snapshot; `end`: the index after the last one in the log.
     async fn check(&mut self, snapshot: u64, end: u64) -> Result<(), Fatal<u64>> {
         let Some(newest) = self.newest_bytes().await else { return Ok(()) };
-        let (changes, tasks) = (self.changes_since_snapshot.load(Ordering::Relaxed), self.node.store().state().task_count() as u64);
+        let changes = self.changes_since_snapshot.load(Ordering::Relaxed);
+        let tasks = self.node.store().state().task_count() as u64;
         let next_bytes = newest + self.node.log_usage.bytes(snapshot..end) + changes.min(tasks) * TASK_BYTES;
         self.node.disk_space.expect_snapshot(next_bytes + self.node.log_usage.bytes(0..end).min(PURGE_GROWTH_BYTES_MAX));
         let is_low_on_space = self.node.disk_space.check(WriteClass::Addition, next_bytes).is_err();

@@ -157,7 +157,8 @@ fn the_state_of_a_newer_release_is_not_damage() {
     let dir = tempfile::tempdir().expect("a directory");
     let former = member(dir.path(), &["10.0.0.2:2377"]);
     let config = config(dir.path(), &[]);
-    let (path, before) = (config.state_dir.join(member::FILE), names(&config.state_dir));
+    let path = config.state_dir.join(member::FILE);
+    let before = names(&config.state_dir);
     fs::write(&path, r#"{"raft_id":7,"finished":true,"added":1}"#).expect("writes");
     assert_eq!(ensure_member(&config, None, &certs(dir.path())).expect("ignores the field"), former);
     assert!(

@@ -28,7 +28,8 @@ fn dir_bytes(dir: &Path) -> u64 {
 fn report(what: &str, manager: &Manager) {
     let (now, most) = manager.memory();
     let mb = |bytes: u64| bytes >> 20;
-    let (log, snapshots) = (dir_bytes(&manager.state().join("log")), dir_bytes(&manager.state().join("snapshots")));
+    let log = dir_bytes(&manager.state().join("log"));
+    let snapshots = dir_bytes(&manager.state().join("snapshots"));
     println!("{what}: memory {} MB (at most {}), log {} MB, snapshots {} MB", mb(now), mb(most), mb(log), mb(snapshots));
     assert!(log < LOG_DIR_BYTES_MAX, "the log directory has {log} bytes");
     assert!(most < MEMORY_BYTES_MAX, "{most} bytes of memory");
@@ -64,7 +65,8 @@ async fn a_state_of_200_mb_reaches_new_and_slow_managers_during_writes() {
     report("leader alone", &world.managers[0]);
 
     // The new managers join one after the other.
-    let (dir, addr) = (world.managers[0].dir.clone(), world.managers[0].addr.clone());
+    let dir = world.managers[0].dir.clone();
+    let addr = world.managers[0].addr.clone();
     let addr = |n: usize| format!("{}.{}:2377", addr.rsplit_once('.').unwrap().0, n + 1);
     let stop = AtomicBool::new(false);
     for n in 1..3 {
@@ -92,7 +94,8 @@ async fn a_state_of_200_mb_reaches_new_and_slow_managers_during_writes() {
     std::thread::scope(|scope| {
         let stop = &stop;
         let writes = scope.spawn(move || {
-            let (mut longest, mut count) = (Duration::ZERO, 0);
+            let mut longest = Duration::ZERO;
+            let mut count = 0;
             while !stop.load(Ordering::SeqCst) {
                 let start = Instant::now();
                 through.write(&format!("small{count}"), b"content");

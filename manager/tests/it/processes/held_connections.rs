@@ -63,7 +63,8 @@ async fn begin_requests(stream: TlsStream<TcpStream>, path: &str, requests: usiz
 
 /// Waits until the manager stops reading, and returns its memory growth.
 fn growth(manager: &Manager, before: u64, accepted: &AtomicU64) -> u64 {
-    let (mut last, mut quiet) = (0, 0);
+    let mut last = 0;
+    let mut quiet = 0;
     until("the manager takes no more bytes", || {
         let now = accepted.load(Ordering::Relaxed);
         quiet = if now == last && now > 0 { quiet + 1 } else { 0 };
@@ -85,7 +86,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let roots = CertStore::new(&manager.dir).load_roots().unwrap().unwrap();
     let anonymous = Arc::new(swarm_pki::client_config_ca(&roots));
 
-    let (before, accepted) = (manager.memory().0, Arc::default());
+    let before = manager.memory().0;
+    let accepted = Arc::default();
     for host in 1..=6 {
         let stream = connect(&manager.addr, &anonymous, host).await.expect("a few connections are taken");
         begin_requests(stream, paths::CA_ISSUE, 1000, 64 << 10, &accepted).await;
@@ -96,7 +98,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     certify(manager, &node_dir, "Worker").await;
     let worker = CertStore::new(&node_dir).load().unwrap().unwrap().credentials;
     let worker = Arc::new(swarm_pki::client_config(Arc::new(LiveIdentity::new(worker)), &roots));
-    let (before, accepted) = (manager.memory().0, Arc::default());
+    let before = manager.memory().0;
+    let accepted = Arc::default();
     let stream = connect(&manager.addr, &worker, 7).await.expect("a node's connection is taken");
     begin_requests(stream, paths::NETWORKS_ATTACH, 20, 60 << 20, &accepted).await;
     for _ in 0..3 {
@@ -106,7 +109,8 @@ async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     assert!(growth(manager, before, &accepted) < MEMORY_BYTES_MAX);
 
     let keep = |host| {
-        let (addr, anonymous) = (manager.addr.clone(), Arc::clone(&anonymous));
+        let addr = manager.addr.clone();
+        let anonymous = Arc::clone(&anonymous);
         async move {
             let mut open = Vec::new();
             for _ in 0..CONNECTIONS {

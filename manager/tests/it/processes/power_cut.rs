@@ -30,7 +30,9 @@ async fn configs_of_a_megabyte_survive_a_power_cut() {
             let acked = Arc::new(Mutex::new(Vec::new()));
             let is_cut = Arc::new(AtomicBool::new(false));
             std::thread::scope(|scope| {
-                let (manager, acked, is_cut) = (&world.managers[0], &acked, &is_cut);
+                let manager = &world.managers[0];
+                let acked = &acked;
+                let is_cut = &is_cut;
                 scope.spawn(move || {
                     for n in 0.. {
                         let name = format!("c{cut}-{n:03}");

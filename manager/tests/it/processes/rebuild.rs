@@ -147,7 +147,8 @@ async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
         world.managers[n].ready();
         write(&world.managers[n], 45);
         until("there is a snapshot", || (!snapshots(&world.managers[n].state()).is_empty()).then_some(()));
-        let (former, printed) = (raft_id(&world.managers[n]), world.managers[n].printed().len());
+        let former = raft_id(&world.managers[n]);
+        let printed = world.managers[n].printed().len();
         world.managers[n].kill();
         (damage.cause)(&world.managers[n].state(), earlier.path());
         let all = write(&world.managers[(n + 1) % 3], 3);

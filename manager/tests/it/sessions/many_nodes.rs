@@ -69,7 +69,8 @@ async fn a_full_plan_waits_for_the_queued_reports() {
     join_all(agents[1..].iter().map(|agent| agent.send(FromAgent::Statuses { seq: 1, reports: Vec::new() }))).await;
     let numbered = |number: usize| Task { id: TaskId::from_random((number as u128).to_be_bytes()), ..task(0, node(number % NODES)) };
     put(&world.store, Actor::Planner, (0..CHANGES_PER_PASS_MAX).map(numbered).map(Arc::new).map(Object::Task).collect()).await;
-    let (started_at, stall) = (Instant::now(), Duration::from_millis(600));
+    let started_at = Instant::now();
+    let stall = Duration::from_millis(600);
     sleep(stall / 2).await;
     join_all(agents.iter().map(|agent| agent.send(FromAgent::Heartbeat))).await;
     let leader_recovers = async {

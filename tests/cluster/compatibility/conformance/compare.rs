@@ -13,7 +13,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn case(case: &Case, docker: &Side, ours: &Side) -> Vec<String> {
     let mut found = Vec::new();
-    let (mut docker_variables, mut our_variables) = (Variables::new(), Variables::new());
+    let mut docker_variables = Variables::new();
+    let mut our_variables = Variables::new();
     for step in &case.steps {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let differences = loop {

@@ -128,7 +128,8 @@ fn try_run(step: &Step, side: &Side, variables: &mut Variables) -> Result<StepRe
             }
         }),
         StepKind::Until { call, expected } => {
-            let (call, expected) = (fill(call), fill(expected));
+            let call = fill(call);
+            let expected = fill(expected);
             until(&call, UNTIL_TIMEOUT, || {
                 let text = call_once(&call, side)?.into_text();
                 ensure!(text.contains(&expected), "{text} has no {expected}");

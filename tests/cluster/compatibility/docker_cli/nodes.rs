@@ -8,7 +8,8 @@ use super::{Setup, table};
 
 pub(crate) fn nodes_are_shown(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
-    let (manager, worker) = (node_id(cluster.agent(1))?, node_id(cluster.agent(2))?);
+    let manager = node_id(cluster.agent(1))?;
+    let worker = node_id(cluster.agent(2))?;
     let engine = cluster.host(1).docker(&["version", "--format", "{{.Server.Version}}"])?.ok()?;
 
     let shown = setup.docker(1, &["node", "ls"])?.ok()?;

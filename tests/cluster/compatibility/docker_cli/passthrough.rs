@@ -104,10 +104,12 @@ pub(crate) fn responses_equal_those_of_dockerd(setup: &Setup) -> Result<()> {
         "/volumes",
         "/no/such/path",
     ] {
-        let (ours, theirs) = (setup.cluster.api(1, &Request::get(path))?, host.docker_api(&Request::get(path))?);
+        let ours = setup.cluster.api(1, &Request::get(path))?;
+        let theirs = host.docker_api(&Request::get(path))?;
         ensure!(ours.status == theirs.status && ours.body == theirs.body, "{path}: {ours}\nnot {theirs}");
     }
-    let (mut ours, mut theirs) = (setup.cluster.api(1, &Request::get("/info"))?.json()?, host.docker_api(&Request::get("/info"))?.json()?);
+    let mut ours = setup.cluster.api(1, &Request::get("/info"))?.json()?;
+    let mut theirs = host.docker_api(&Request::get("/info"))?.json()?;
     for info in [&mut ours, &mut theirs] {
         let info = info.as_object_mut().context("not an object")?;
         // These fields differ between any two requests.

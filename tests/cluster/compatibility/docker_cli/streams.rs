@@ -40,7 +40,8 @@ pub(crate) fn exec_and_attach_have_both_directions(setup: &Setup) -> Result<()> 
 /// Output arrives while the request is still open.
 pub(crate) fn logs_and_events_flow(setup: &Setup) -> Result<()> {
     let dir = setup.cluster.host(1).dir();
-    let (logs, events) = (dir.join("followed.txt"), dir.join("events.txt"));
+    let logs = dir.join("followed.txt");
+    let events = dir.join("events.txt");
     let listener = format!("$DOCKER events --filter container=speaker --format '{{{{.Action}}}}' >{} 2>&1 & echo $!", events.display());
     let listener = setup.sh(1, &listener)?.ok()?;
     // A listener receives no earlier events, so the first event proves that it is connected.

@@ -56,8 +56,10 @@ pub(crate) fn info_has_a_swarm_section(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let swarm = cluster.api(1, &Request::get("/swarm"))?.json()?;
     let cluster_id = text_at(&swarm, "/ID").context("no id")?;
-    let (manager, worker) = (node_id(cluster.agent(1))?, node_id(cluster.agent(2))?);
-    let (ip, worker_ip) = (cluster.host(1).ip(), cluster.host(2).ip());
+    let manager = node_id(cluster.agent(1))?;
+    let worker = node_id(cluster.agent(2))?;
+    let ip = cluster.host(1).ip();
+    let worker_ip = cluster.host(2).ip();
     let expected = format!(
         " Swarm: active
   NodeID: {manager}

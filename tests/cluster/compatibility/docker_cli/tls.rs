@@ -40,7 +40,9 @@ pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
         host,
         AgentOptions { name: "with-tls".to_owned(), extra_args: flags.map(str::to_owned).to_vec(), ..AgentOptions::default() },
     )?;
-    let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client-key.pem"));
+    let ca = file("ca.pem");
+    let cert = file("client.pem");
+    let key = file("client-key.pem");
     let to = ["--host", &address, "--tlsverify", "--tlscacert", &ca];
     let with = [&to[..], &["--tlscert", &cert, "--tlskey", &key]].concat();
     let docker = |args: &[&str]| host.exec(&setup.client.path.display().to_string(), args);

@@ -125,7 +125,8 @@ pub(crate) fn huge_bodies_are_refused(setup: &Setup) -> Result<()> {
     })?;
     for (daemon, before) in daemons.iter().zip(before) {
         ensure!(daemon.alive(), "{} died", daemon.program());
-        let (before, after) = (before?, peak_memory_kib(daemon)?);
+        let before = before?;
+        let after = peak_memory_kib(daemon)?;
         ensure!(after < before + GROWTH_KIB_MAX, "{} grew from {before} to {after} KiB", daemon.program());
     }
 

@@ -27,7 +27,8 @@ pub(crate) fn leaders_are_killed(cluster: &Cluster) -> Result<()> {
         thread::scope(|scope| {
             let prefix = format!("killed-{round}");
             let writers = others.map(|through| {
-                let (written, prefix) = (&written, prefix.clone());
+                let written = &written;
+                let prefix = prefix.clone();
                 scope.spawn(move || written.write(cluster, through, &prefix))
             });
             let killed = kill_under_load(cluster, &written, leader_host);
@@ -40,7 +41,8 @@ pub(crate) fn leaders_are_killed(cluster: &Cluster) -> Result<()> {
         cluster.agent(leader_host).start_again()?;
         // The node stays ready until its heartbeat expires, so its state does not prove that the agent is back.
         cluster.until("a session of the agent that was killed", TIMEOUT, || {
-            let (old, new) = (agents.get(&leader_host), sessions(cluster)?);
+            let old = agents.get(&leader_host);
+            let new = sessions(cluster)?;
             let new = new.get(&leader_host).map(|(_, opened)| *opened);
             ensure!(new > old.map(|(_, opened)| *opened), "the agent has opened {new:?} sessions");
             Ok(())

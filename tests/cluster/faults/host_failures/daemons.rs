@@ -45,7 +45,8 @@ pub(crate) fn dockerd_stays_down(cluster: &Cluster) -> Result<()> {
     cluster.host(3).stop_dockerd()?;
     cluster.until("the node down, and its tasks elsewhere", LONG_TIMEOUT, || {
         let node = cluster.node(3)?;
-        let (state, running) = (&node["Status"]["State"], cluster.running_tasks("moves")?);
+        let state = &node["Status"]["State"];
+        let running = cluster.running_tasks("moves")?;
         let elsewhere = running.iter().filter(|task| task["NodeID"] != node["ID"]).count();
         ensure!(state == "down" && elsewhere == 6, "it is {state}, {elsewhere} tasks are elsewhere");
         Ok(())

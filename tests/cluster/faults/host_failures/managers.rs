@@ -87,7 +87,8 @@ pub(crate) fn leader_is_killed(cluster: &Cluster) -> Result<()> {
         (writer.join(), next)
     });
     let (acknowledged, gap) = written.map_err(|_| anyhow!("the writer panicked"))?;
-    let (next, writes) = (next?, acknowledged.len());
+    let next = next?;
+    let writes = acknowledged.len();
     println!("the leader was killed: next write after {next:?}; {writes} writes, longest gap {gap:?}");
     ensure!(next < TIMEOUT, "the next write took {next:?}");
     cluster.wait_ready(3, 0)?;

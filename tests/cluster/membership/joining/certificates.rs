@@ -24,7 +24,9 @@ pub(crate) fn openssl_accepts_the_certificates(setup: &Setup) -> Result<()> {
         let id = text_at(&node, "/ID").unwrap_or_default();
         let directory = cluster.agent(number).state_dir().join("certificates");
         let path = |name: &str| directory.join(name).display().to_string();
-        let (root, cert, key) = (path("swarm-root-ca.crt"), path("swarm-node.crt"), path("swarm-node.key"));
+        let root = path("swarm-root-ca.crt");
+        let cert = path("swarm-node.crt");
+        let key = path("swarm-node.key");
 
         let subject = openssl(&["x509", "-in", &cert, "-noout", "-subject", "-nameopt", "RFC2253"])?;
         let subject: BTreeSet<_> = subject.trim_start_matches("subject=").trim().split(',').map(str::to_owned).collect();
@@ -79,7 +81,9 @@ pub(crate) fn the_cluster_port_speaks_tls(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
     let certificates = cluster.agent(2).state_dir().join("certificates");
     let path = |name: &str| certificates.join(name).display().to_string();
-    let (root, cert, key) = (path("swarm-root-ca.crt"), path("swarm-node.crt"), path("swarm-node.key"));
+    let root = path("swarm-root-ca.crt");
+    let cert = path("swarm-node.crt");
+    let key = path("swarm-node.key");
     for number in [1, 3] {
         let remote = setup.remote(number);
         let connect = ["s_client", "-connect", &remote, "-CAfile", &root, "-alpn", "h2", "-verify_return_error"];

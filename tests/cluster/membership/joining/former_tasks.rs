@@ -14,7 +14,8 @@ const WRITER: &str = "trap 'sleep 1; echo stop >>/data/log; exit' USR1; echo sta
 /// The first and third host are managers, the second is a worker.
 pub(crate) fn former_tasks_stop_before_their_replacements(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
-    let (host, agent) = (cluster.host(2), cluster.agent(2));
+    let host = cluster.host(2);
+    let agent = cluster.agent(2);
     swarm_stdout(cluster, "network create --driver overlay back")?;
     create_service(cluster, 1, &writer_spec())?;
     wait_for_log(cluster, "start")?;
@@ -43,7 +44,8 @@ pub(crate) fn former_tasks_stop_before_their_replacements(setup: &Setup) -> Resu
 /// The second host is in no swarm.
 pub(crate) fn a_restore_in_place_stops_the_former_tasks(setup: &Setup) -> Result<()> {
     let cluster = &setup.cluster;
-    let (host, agent) = (cluster.host(2), cluster.agent(2));
+    let host = cluster.host(2);
+    let agent = cluster.agent(2);
     host.docker(&["volume", "rm", "data"])?.ok()?;
     cluster.init(2)?;
     agent.swarm(&["network", "create", "--driver", "overlay", "back"])?.ok()?;

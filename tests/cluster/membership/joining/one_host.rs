@@ -119,7 +119,8 @@ fn networks_do_not_clash(host: &Host, agents: &[AgentProcess]) -> Result<BTreeSe
     let complaining =
         |what: &str| agents.iter().filter(|agent| fs::read_to_string(agent.log()).is_ok_and(|log| log.contains(what))).count();
     until("two agents log the conflicts", TIMEOUT, || {
-        let (device, mesh) = (complaining(" on port 4789: "), complaining("another agent on this host runs the routing mesh"));
+        let device = complaining(" on port 4789: ");
+        let mesh = complaining("another agent on this host runs the routing mesh");
         ensure!(device >= 2 && mesh == 2, "{device} name the VXLAN port, {mesh} the mesh");
         Ok(())
     })?;

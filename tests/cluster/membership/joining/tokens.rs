@@ -23,7 +23,8 @@ pub(crate) fn join_token_prints_what_docker_prints(setup: &Setup) -> Result<()> 
         let parts: Vec<_> = token.split('-').map(str::len).collect();
         ensure!(token.starts_with("SWMTKN-1-") && parts == [6, 1, 50, 25], "{token}");
     }
-    let (worker, manager) = (cluster.join_token(Role::Worker)?.1, cluster.join_token(Role::Manager)?.1);
+    let worker = cluster.join_token(Role::Worker)?.1;
+    let manager = cluster.join_token(Role::Manager)?.1;
     ensure!(worker[..60] == manager[..60] && worker != manager, "{worker} {manager}");
     expect_stderr(&cluster.swarm(1, &["join-token", "king"])?, 1, "unknown role king")?;
     cluster.swarm(1, &["join-token"])?.fails_with("swarm: 'swarm join-token' requires 1 argument")

@@ -26,7 +26,8 @@ pub(super) fn containers_attach(cluster: &Cluster) -> Result<()> {
     run(cluster, 1, "on-manager", &["--network", "open", "--ip", "10.98.0.77", "--network-alias", "uno", "--hostname", "eins"])?;
     cluster.wait_running("served", 1, TIMEOUT)?;
 
-    let (worker, manager) = (container_endpoint(cluster, 2, "on-worker")?, container_endpoint(cluster, 1, "on-manager")?);
+    let worker = container_endpoint(cluster, 2, "on-worker")?;
+    let manager = container_endpoint(cluster, 1, "on-manager")?;
     ensure!(manager.addresses == [Ipv4Addr::new(10, 98, 0, 77)], "{manager:?}");
     let task = one_endpoint(cluster, "served")?;
     for from in [&worker, &task] {

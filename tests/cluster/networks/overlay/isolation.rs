@@ -117,7 +117,8 @@ fn destinations(cluster: &Cluster, receiver: &str, sender: &str) -> Result<Vec<D
 /// Returns the VIP and the task addresses of a service on one network.
 fn service_addresses(cluster: &Cluster, service: &str, network: &str) -> Result<Vec<Ipv4Addr>> {
     let id = cluster.query(&Request::get(&format!("/networks/{network}")))?["Id"].clone();
-    let (tasks, service) = (cluster.running_tasks(service)?, cluster.query(&Request::get(&format!("/services/{service}")))?);
+    let tasks = cluster.running_tasks(service)?;
+    let service = cluster.query(&Request::get(&format!("/services/{service}")))?;
     let attachments = tasks.iter().filter_map(|task| task["NetworksAttachments"].as_array()).flatten();
     let of_tasks = attachments.filter(|attachment| attachment["Network"]["ID"] == id).map(|attachment| text_at(attachment, "/Addresses/0"));
     let vips = service["Endpoint"]["VirtualIPs"].as_array().into_iter().flatten().filter(|vip| vip["NetworkID"] == id);

@@ -72,8 +72,9 @@ pub(super) fn a_hung_engine_fails_its_requests(cluster: &Cluster) -> Result<()> 
     dockerd.signal(Signal::SIGSTOP)?;
     let start = |script: &str| Client::start(cluster, 2, &on_cluster(cluster, script));
     let ended = (|| {
-        let (top, events, removal) =
-            (start("$SWARM service top web")?, start("$DOCKER events --since 1s --until 0s")?, start("$DOCKER container prune -f")?);
+        let top = start("$SWARM service top web")?;
+        let events = start("$DOCKER events --since 1s --until 0s")?;
+        let removal = start("$DOCKER container prune -f")?;
         top.expect_exit(1, "Docker daemon does not respond")?;
         events.expect_exit(0, "")?;
         removal.expect_exit(0, "Total reclaimed space")

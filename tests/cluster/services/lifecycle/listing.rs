@@ -25,7 +25,8 @@ fn cells(table: &[String], headings: &[&str]) -> Result<Vec<Vec<String>>> {
         let text: Vec<char> = line.chars().collect();
         let ends = starts.iter().skip(1).copied().chain([text.len()]);
         let cell = |(start, end): (&usize, usize)| {
-            let (start, end) = ((*start).min(text.len()), end.min(text.len()));
+            let start = (*start).min(text.len());
+            let end = end.min(text.len());
             String::from_iter(&text[start..end]).trim().to_owned()
         };
         starts.iter().zip(ends).map(cell).collect::<Vec<_>>()

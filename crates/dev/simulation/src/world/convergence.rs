@@ -25,8 +25,10 @@ impl World {
             return Some(format!("managers should be on {desired:?} but are on {observed:?}"));
         }
         for member in &running {
-            let (raft_id, store) = (member.raft.raft_id, &member.store);
-            let (state, members) = (store.state(), store.peers());
+            let raft_id = member.raft.raft_id;
+            let store = &member.store;
+            let state = store.state();
+            let members = store.peers();
             if state.applied() != self.newest.applied() {
                 return Some(format!("raft id {raft_id} has applied {} of {}", state.applied(), self.newest.applied()));
             }

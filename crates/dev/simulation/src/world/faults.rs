@@ -30,7 +30,8 @@ impl World {
                 self.net.heal_cuts();
             }
             12 | 13 => {
-                let (loss, delay) = (self.rng.below(8), 1 + self.rng.below(80));
+                let loss = self.rng.below(8);
+                let delay = 1 + self.rng.below(80);
                 self.record_event(format!("the network drops {loss} % of the messages and delays them by up to {delay} ms"));
                 self.net.set_link_quality(loss, delay);
             }
@@ -137,7 +138,9 @@ impl World {
         self.record_event(format!("host {host_index} sends manager {manager} a container with a name of {bytes} bytes"));
         let connector = self.hosts[host_index].agent_setup.connector.clone();
         self.hosts[host_index].agent.spawn(async move {
-            let (container, name, network) = ("c".into(), "x".repeat(bytes), ATTACHABLE.into());
+            let container = "c".into();
+            let name = "x".repeat(bytes);
+            let network = ATTACHABLE.into();
             let attach = AttachRequest { container, name, network, addresses: vec![], aliases: vec![] };
             let response =
                 Peers::with_transport(Arc::new(connector)).call::<_, AttachResponse>(&addr(manager), paths::NETWORKS_ATTACH, &attach).await;

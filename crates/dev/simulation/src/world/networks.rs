@@ -93,7 +93,8 @@ impl World {
             let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
             let network_config = running.and_then(|running| running.network_config.borrow().member().map(|member| member.view.clone()));
             let Some(network_config) = network_config else { return Some(format!("node {number} has no network config")) };
-            let (observed, expected) = (summarize(&network_config), expected_summary(&self.newest, node_id(number)));
+            let observed = summarize(&network_config);
+            let expected = expected_summary(&self.newest, node_id(number));
             if observed != expected {
                 return Some(format!("node {number} has the networks {observed:?} but should have {expected:?}"));
             }

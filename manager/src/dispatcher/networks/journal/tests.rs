@@ -141,7 +141,9 @@ fn a_removed_service_changes_the_ingress_network_only_if_it_was_on_it() {
         let mut world = World::new();
         let mut ingress = Network::clone(world.state.network(network(0)).expect("exists"));
         ingress.spec.ingress = true;
-        let (id, spec, now) = (ServiceId::from_random([1; 16]), SpecId::from_random([1; 16]), swarm_types::Timestamp::default());
+        let id = ServiceId::from_random([1; 16]);
+        let spec = SpecId::from_random([1; 16]);
+        let now = swarm_types::Timestamp::default();
         let service = swarm_fixtures::service(id, "web", spec, now);
         world.put(Actor::Operator, vec![Object::Network(Arc::new(ingress)), Object::Service(Arc::new(service))]);
         let mut task = swarm_fixtures::task(TaskId::from_random([1; 16]), spec, now);

@@ -50,7 +50,8 @@ fn template(n: u8) -> Object {
 
 fn payload(n: u8) -> Object {
     let spec = PayloadSpec { name: format!("s{n}"), data: vec![n].into(), ..PayloadSpec::default() };
-    let (created_at, updated_at) = (Timestamp::default(), Timestamp::default());
+    let created_at = Timestamp::default();
+    let updated_at = Timestamp::default();
     Object::Secret(Arc::new(PayloadObject { id: secret(n), version: Version::default(), created_at, updated_at, spec }))
 }
 
@@ -78,7 +79,8 @@ fn a_node_has_a_secret_only_while_a_task_needs_it() {
     world.put(Actor::Operator, nodes.into());
     world.put(Actor::Operator, vec![payload(1), payload(2), template(1), template(2)]);
     world.put(Actor::Planner, vec![Object::Task(Arc::new(task(1, 1, 1, TaskState::Assigned)))]);
-    let (mut first, mut second) = (SentAssignments::default(), SentAssignments::default());
+    let mut first = SentAssignments::default();
+    let mut second = SentAssignments::default();
     assert_eq!(secret_changes(&mut first, &mut world, 1), Some((vec![secret(1)], vec![])));
     assert_eq!(secret_changes(&mut second, &mut world, 2), Some((vec![], vec![])));
     // Only the task with a different secret adds one.
