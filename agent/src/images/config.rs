@@ -1,7 +1,7 @@
 //! The config of an image. Its digest is the only name of an image that all engines share.
 
 use super::ImageError;
-use ring::digest::{Digest, SHA256, digest};
+use aws_lc_rs::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
 use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName};

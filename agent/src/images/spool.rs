@@ -1,8 +1,8 @@
 //! Temporary files for layers, and the bridges between blocking I/O and channels.
 
 use super::config::{Layer, format_digest};
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use ring::digest::{Context, SHA256};
 use std::{
     fs::File,
     io::{self, BufWriter, Read, Write},

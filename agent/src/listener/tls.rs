@@ -3,7 +3,7 @@
 use crate::config::TlsFiles;
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs,
     server::{NoClientAuth, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use rustls_pki_types::{
@@ -38,7 +38,7 @@ pub enum ServerTlsError {
 
 /// Reads the files once. Later changes need a restart.
 pub fn server_tls(files: &TlsFiles) -> Result<ServerConfig, ServerTlsError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let clients: Arc<dyn ClientCertVerifier> = match &files.client_ca {
         None => Arc::new(NoClientAuth),
         Some(path) => {

@@ -108,7 +108,7 @@ pub(crate) fn parse_root_key(text: &str) -> Option<KeyPair> {
     }
 }
 
-/// Returns the `PrivateKeyInfo` of RFC 5208, because ring reads no other format.
+/// Returns the `PrivateKeyInfo` of RFC 5208, because the state stores the key in that format.
 fn wrap_in_pkcs8(key: &[u8], algorithm: &[u64], curve: Option<&[u64]>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(yasna::construct_der(|writer| {
         writer.write_sequence(|info| {

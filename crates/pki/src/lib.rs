@@ -9,7 +9,7 @@
 //!   resumed.
 //! - Keys and token secrets are zeroized on drop and hidden from `Debug`.
 //!
-//! The crate has no network, runtime or clock: time is an argument. Randomness comes from the operating system through ring.
+//! The crate has no network, runtime or clock: time is an argument. Randomness comes from the operating system through aws-lc-rs.
 
 pub mod tmpfs;
 

@@ -1,6 +1,6 @@
 //! Builds the TLS configurations of the cluster port and its clients.
 //!
-//! They support TLS 1.2 and 1.3 with ring, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
+//! They support TLS 1.2 and 1.3 with aws-lc-rs, and install nothing process-wide. Sessions are not resumed: a resumed session would keep its
 //! certificate past expiry and past a role change.
 
 pub(crate) mod live_identity;
@@ -43,7 +43,7 @@ pub fn ca_server_name() -> ServerName<'static> {
 pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerConfig {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .expect("ring supports TLS 1.2 and 1.3")
+        .expect("aws-lc-rs supports TLS 1.2 and 1.3")
         .with_client_cert_verifier(roots.client_verifier(ClientAuth::Optional))
         .with_cert_resolver(identity);
     config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
@@ -82,7 +82,7 @@ pub fn client_config_unverified() -> ClientConfig {
 }
 
 fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3")
+    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().expect("aws-lc-rs supports TLS 1.2 and 1.3")
 }
 
 fn builder_with_roots(roots: &RootBundle) -> ConfigBuilder<ClientConfig, WantsClientCert> {

@@ -117,6 +117,28 @@ fn certificate_error(refused: Rejection) -> (&'static str, CertificateError) {
 }
 
 #[test]
+fn nodes_use_the_hybrid_post_quantum_key_exchange() {
+    let cluster = Cluster::new(CLUSTER);
+    let pair = handshake(&cluster.client(cluster.credentials("w1", Role::Worker)), manager_server_name(), &cluster.manager()).unwrap();
+    assert_eq!(pair.client.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519MLKEM768);
+    assert_eq!(pair.client.handshake_kind(), Some(HandshakeKind::Full));
+}
+
+/// Earlier releases, and the clients of the Engine API, may lack ML-KEM.
+#[test]
+fn a_client_without_ml_kem_is_accepted() {
+    let cluster = Cluster::new(CLUSTER);
+    let kx_groups = vec![rustls::crypto::aws_lc_rs::kx_group::X25519];
+    let provider = rustls::crypto::CryptoProvider { kx_groups, ..rustls::crypto::aws_lc_rs::default_provider() };
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(rustls_pki_types::pem::PemObject::from_pem_slice(cluster.ca.roots().pem().as_bytes()).unwrap()).unwrap();
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().unwrap();
+    let client = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
+    let pair = handshake(&client, ca_server_name(), &cluster.manager()).unwrap();
+    assert_eq!(pair.client.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+}
+
+#[test]
 fn nodes_are_recognised() {
     let cluster = Cluster::new(CLUSTER);
     for role in [Role::Worker, Role::Manager] {
@@ -263,7 +285,7 @@ fn sessions_are_never_resumed() {
     // A caller that would resume if the server let it, with either version of TLS.
     let mut eager = Vec::new();
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap()

@@ -1,6 +1,6 @@
 //! Decides which nodes choose the image behind a name, which nodes learn that name, and which nodes may fetch the image. Does no I/O.
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 use std::{cmp::Reverse, collections::BTreeSet};
 use subtle::ConstantTimeEq as _;
 use swarm_protocol::images::{ImageGrant, ImageName, ImageQuery, ImageSource};
