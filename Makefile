@@ -1,5 +1,5 @@
 # Every recipe is one line; the logic is in scripts/ and in crates/dev/xtask.
-.PHONY: help setup build test unit sim bench chaos demo demo-down man check fix
+.PHONY: help setup build test unit sim bench chaos fuzz demo demo-down man check fix
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 12
@@ -24,6 +24,9 @@ bench: setup ## Compare with Docker Swarm and etcd; ROW=writes runs one benchmar
 
 chaos: setup ## Inject random faults into five hosts under write load and check that nothing is lost; MINUTES=15 SEED=…
 	@sh scripts/chaos.sh "$(MINUTES)" "$(SEED)"
+
+fuzz: ## Fuzz the parsers of untrusted input; TARGET=dns runs one, MINUTES=5 each; needs cargo-fuzz
+	@sh scripts/fuzz.sh "$(TARGET)" "$(MINUTES)"
 
 demo: setup ## Start a swarm on this machine and call a service through the routing mesh
 	@sh examples/demo/up.sh

@@ -20,13 +20,13 @@ pub(crate) const HEADER_BYTES: usize = 12;
 const EDNS_BYTES: u16 = 11;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Transport {
+pub enum Transport {
     Udp,
     Tcp,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub enum Decision {
     /// The message is not a query.
     Ignore,
     Reply(Vec<u8>),
@@ -38,7 +38,7 @@ pub(crate) enum Decision {
 }
 
 /// Decides on a message that arrived at the gateway of `network`. `seed` shuffles the addresses.
-pub(crate) fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
+pub fn decide(tables: &Tables, network: &str, source: IpAddr, bytes: &[u8], transport: Transport, seed: u64) -> Decision {
     decide_for(tables, tables.client(network, source), bytes, transport, seed)
 }
 

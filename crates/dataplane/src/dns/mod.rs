@@ -17,6 +17,7 @@ mod server;
 mod upstream;
 mod zone;
 
+pub use answer::{Decision, Transport, decide};
 pub use redirect::{EMBEDDED_RESOLVER, Redirect, remove_redirect};
 pub use server::{Counters, RedirectListener, Server};
 pub use zone::{Client, Forward, Tables, Zone};
