@@ -100,7 +100,7 @@ impl Managers {
         &self.members
     }
 
-    /// Waits up to [`READY_TIMEOUT`] for a leader and returns it.
+    /// Waits up to `READY_TIMEOUT` for a leader and returns it.
     pub async fn leader(&self) -> Result<&Manager> {
         let started_at = Instant::now();
         while started_at.elapsed() < READY_TIMEOUT {

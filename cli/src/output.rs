@@ -28,7 +28,7 @@ pub(crate) fn print_line(text: &str) -> CliResult {
     print(&format!("{text}\n"))
 }
 
-/// Like [`print`], with colored states.
+/// Like [`print()`], with colored states.
 pub(crate) fn print_table(table: &str) -> CliResult {
     if !stdout_has_colors() {
         return print(table);

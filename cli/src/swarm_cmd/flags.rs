@@ -81,6 +81,7 @@ fn on_or_off(text: &str) -> Result<bool, &'static str> {
 
 /// Flags for the addresses and the availability of a new node.
 #[derive(clap::Args, Debug, Clone, Default)]
+#[allow(rustdoc::broken_intra_doc_links, reason = "the doc comments are help texts")]
 pub(crate) struct NodeFlags {
     /// Listen address (format: "<ip|interface>[:port]") (default 0.0.0.0:2377)
     #[arg(long, value_name = "node-addr", value_parser = listen_addr)]

@@ -7,6 +7,7 @@ use crate::output::print_line;
 use swarm_types::JoinRequest;
 
 #[derive(clap::Args, Debug)]
+#[allow(rustdoc::broken_intra_doc_links, reason = "the doc comments are help texts")]
 pub(crate) struct ReconnectArgs {
     /// New listen address (format: "<ip|interface>[:port]")
     #[arg(long, value_name = "node-addr", value_parser = super::flags::listen_addr)]

@@ -33,7 +33,7 @@ pub(crate) fn bytes(text: &str) -> Result<i64, String> {
     swarm_template::size::memory_bytes(text).map_err(|e| e.to_string())
 }
 
-/// Like [`bytes`]; `-1` means unlimited.
+/// Like [`bytes()`]; `-1` means unlimited.
 pub(crate) fn swap_bytes(text: &str) -> Result<i64, String> {
     if text == "-1" { Ok(-1) } else { bytes(text) }
 }

@@ -6,7 +6,7 @@
 //! A large entry of the planner or the agents is compressed. Its tasks are nearly equal, and the disk costs more per byte than zstd does.
 //!
 //! Deserializing decodes no batches, because the log also reads entries only to verify them or to send them. A follower calls
-//! [`Proposal::decode`] before it accepts an entry.
+//! `Proposal::decode` before it accepts an entry.
 
 use crate::store::EncodedBatch;
 use bytes::Bytes;
