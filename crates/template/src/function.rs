@@ -15,8 +15,6 @@ pub enum Param {
     String,
     /// Exactly Go's `int`.
     Int,
-    /// Exactly Go's `bool`.
-    Bool,
     /// Exactly Go's `[]string`; `nil` is an empty list.
     Strings,
 }
@@ -27,7 +25,6 @@ impl Param {
             Param::Any => "interface {}",
             Param::String => "string",
             Param::Int => "int",
-            Param::Bool => "bool",
             Param::Strings => "[]string",
         }
     }
@@ -86,18 +83,10 @@ impl Function {
         Function::new(&[Param::String], move |args| Ok(Value::from(body(text(&args[0])))))
     }
 
-    /// A function without arguments that computes its value when it is called.
-    pub fn getter<F>(body: F) -> Function
-    where
-        F: Fn() -> Value + Send + Sync + 'static,
-    {
-        Function::new(&[], move |_| Ok(body()))
-    }
-
     /// A function without arguments that always returns `value`.
     pub fn constant(value: impl Into<Value>) -> Function {
         let value = value.into();
-        Function::getter(move || value.clone())
+        Function::new(&[], move |_| Ok(value.clone()))
     }
 
     /// `args` must match the parameters.

@@ -71,13 +71,6 @@ pub fn nano_cpus(text: &str) -> Result<i64, CpusError> {
     i64::try_from(nanos / denominator).map_err(|_| CpusError::TooLarge)
 }
 
-/// Formats nano-CPUs with three decimals: `0.500`.
-pub fn format_cpus(nanos: i64) -> String {
-    let thousandths = (nanos.unsigned_abs() + 500_000) / 1_000_000;
-    let sign = if nanos < 0 { "-" } else { "" };
-    format!("{sign}{}.{:03}", thousandths / 1000, thousandths % 1000)
-}
-
 /// Parses `a/b`, or a decimal number with an optional exponent, into numerator and denominator.
 fn rational(text: &str) -> Result<(i128, i128), CpusError> {
     let syntax = || CpusError::Syntax { text: text.into() };

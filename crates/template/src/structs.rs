@@ -81,7 +81,6 @@ impl Struct {
         }))
     }
 
-    /// Adds a field.
     #[must_use]
     pub fn field(self, name: &str, value: impl Into<Value>) -> Struct {
         self.add(name, value.into(), false, false)

@@ -78,13 +78,7 @@ const ANY: &str = "interface {}";
 impl Value {
     /// A value of a named Go type, such as `("int64", 5)`. `value` must be a basic value.
     pub fn named(type_name: &str, value: impl Into<Value>) -> Value {
-        Value::Named(Arc::new(NamedValue {
-            type_name: type_name.into(),
-            value: value.into(),
-            text: None,
-            methods: BTreeMap::new(),
-            pointer: false,
-        }))
+        Value::Named(Arc::new(NamedValue::new(type_name, value.into())))
     }
 
     /// A Go `int64`. Templates treat it as an integer, but an `int` parameter rejects it.
@@ -109,13 +103,7 @@ impl Value {
         ] {
             methods.insert(Arc::from(name), Function::constant(value));
         }
-        Value::Named(Arc::new(NamedValue {
-            type_name: "time.Duration".into(),
-            value: Value::Int(nanos),
-            text: Some(text),
-            methods,
-            pointer: false,
-        }))
+        Value::Named(Arc::new(NamedValue { text: Some(text), methods, ..NamedValue::new("time.Duration", Value::Int(nanos)) }))
     }
 
     /// A Go `[]string`.
@@ -183,7 +171,7 @@ impl Value {
     pub(crate) fn behind_pointer(self) -> Value {
         let mut named = match self {
             Value::Named(named) => NamedValue::clone(&named),
-            basic => NamedValue { type_name: basic.type_name().into(), value: basic, text: None, methods: BTreeMap::new(), pointer: false },
+            basic => NamedValue::new(&basic.type_name(), basic),
         };
         named.pointer = true;
         Value::Named(Arc::new(named))
@@ -219,13 +207,11 @@ impl Value {
 impl NamedValue {
     /// A value of type `type_name` whose `String()` method returns `text`.
     pub fn with_text(type_name: &str, value: impl Into<Value>, text: &str) -> Value {
-        Value::Named(Arc::new(NamedValue {
-            type_name: type_name.into(),
-            value: value.into(),
-            text: Some(text.into()),
-            methods: BTreeMap::new(),
-            pointer: false,
-        }))
+        Value::Named(Arc::new(NamedValue { text: Some(text.into()), ..NamedValue::new(type_name, value.into()) }))
+    }
+
+    fn new(type_name: &str, value: Value) -> NamedValue {
+        NamedValue { type_name: type_name.into(), value, text: None, methods: BTreeMap::new(), pointer: false }
     }
 }
 
@@ -291,7 +277,7 @@ impl Map {
         self
     }
 
-    /// Adds an entry, replacing an earlier one of the same key.
+    /// Like [`Map::insert`], for a chain of calls.
     #[must_use]
     pub fn entry(mut self, key: &str, value: impl Into<Value>) -> Map {
         self.insert(key, value);

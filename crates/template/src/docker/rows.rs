@@ -1,7 +1,5 @@
 //! Renders lists: runs the template once per row and adds a header to tables.
 
-use std::sync::Arc;
-
 use super::functions::{client_functions, header_functions};
 use super::tabs::align_tabs;
 use crate::exec::{ExecError, Template};
@@ -34,10 +32,7 @@ pub struct Formats {
 
 impl Formats {
     /// Expands `table` and `raw`. Returns other formats unchanged.
-    pub fn resolve<'f>(&self, format: &'f str, quiet: bool) -> &'f str
-    where
-        Self: 'static,
-    {
+    pub fn resolve<'f>(&self, format: &'f str, quiet: bool) -> &'f str {
         match (format, quiet) {
             ("table", false) => self.table,
             ("table", true) => self.quiet,
@@ -58,25 +53,9 @@ impl Row {
         Row(Struct::pointer(type_name).json_of_getters())
     }
 
-    /// Adds a column.
     #[must_use]
     pub fn column(self, name: &str, value: impl Into<Value>) -> Row {
         Row(self.0.method(name, Function::constant(value)))
-    }
-
-    /// Adds a column that is computed on demand.
-    #[must_use]
-    pub fn lazy<F>(self, name: &str, value: F) -> Row
-    where
-        F: Fn() -> Value + Send + Sync + 'static,
-    {
-        Row(self.0.method(name, Function::getter(value)))
-    }
-
-    /// Adds a column that takes arguments, such as `{{.Label "key"}}`. JSON output omits it.
-    #[must_use]
-    pub fn method(self, name: &str, function: Function) -> Row {
-        Row(self.0.method(name, function))
     }
 
     /// Adds `.Label "key"` and `.Labels`, the latter as `key=value` joined by commas.
@@ -89,9 +68,8 @@ impl Row {
         let labels: std::collections::BTreeMap<String, String> =
             labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
         let joined: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let labels = Arc::new(labels);
         let label = Function::of_string(move |key| labels.get(key).cloned().unwrap_or_default());
-        self.column("Labels", joined.join(",")).method("Label", label)
+        Row(self.column("Labels", joined.join(",")).0.method("Label", label))
     }
 }
 

@@ -4,7 +4,7 @@
 //! times and durations like Go.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -63,10 +63,7 @@ enum Definition {
 
 type Definitions = BTreeMap<&'static str, Definition>;
 
-fn definitions() -> &'static Definitions {
-    static DEFINITIONS: OnceLock<Definitions> = OnceLock::new();
-    DEFINITIONS.get_or_init(|| read_definitions(include_str!("go_types.txt")))
-}
+static DEFINITIONS: LazyLock<Definitions> = LazyLock::new(|| read_definitions(include_str!("go_types.txt")));
 
 fn read_definitions(text: &'static str) -> Definitions {
     let mut definitions = Definitions::new();
@@ -136,7 +133,7 @@ fn typed(go_type: &str, json: &Value) -> Option<Value> {
             _ => None,
         };
     }
-    match definitions().get(go_type) {
+    match DEFINITIONS.get(go_type) {
         Some(Definition::Struct(fields)) => structure(Struct::new(go_type), fields, json),
         Some(Definition::Basic(basic)) => Some(Value::named(go_type, typed(basic, json)?)),
         None => basic(go_type, json),
@@ -144,7 +141,7 @@ fn typed(go_type: &str, json: &Value) -> Option<Value> {
 }
 
 fn pointer(pointee: &str, json: &Value) -> Option<Value> {
-    let fields = match definitions().get(pointee) {
+    let fields = match DEFINITIONS.get(pointee) {
         Some(Definition::Struct(fields)) => Some(fields),
         _ => None,
     };

@@ -83,7 +83,6 @@ impl Builtin {
     /// Runs the function. `items` must match its signature. `callee` is the source text of the first argument.
     pub(super) fn run(self, items: &[Item], callee: &str, bytes_max: usize) -> Result<Item, FunctionError> {
         let values = || items.iter().map(|item| item.value.clone()).collect::<Vec<Value>>();
-        let truth = |result: Result<bool, FunctionError>| result.map(Item::new);
         Ok(match self {
             // Evaluated argument by argument, never as a call.
             Builtin::And | Builtin::Or => Item::invalid(),
@@ -102,16 +101,12 @@ impl Builtin {
             Builtin::Html => Item::new(escape::html(&joined(items))),
             Builtin::Js => Item::new(escape::js(&joined(items))),
             Builtin::UrlQuery => Item::new(escape::url_query(&joined(items))),
-            Builtin::Eq => return truth(compare::equal(&items[0], &items[1..])),
-            Builtin::Ne => {
-                return truth(compare::equal(&items[0], &items[1..]).map(|equal| !equal));
-            }
-            Builtin::Lt => return truth(compare::less(&items[0], &items[1])),
-            Builtin::Le => return truth(compare::less_or_equal(&items[0], &items[1])),
-            Builtin::Gt => {
-                return truth(compare::less_or_equal(&items[0], &items[1]).map(|le| !le));
-            }
-            Builtin::Ge => return truth(compare::less(&items[0], &items[1]).map(|lt| !lt)),
+            Builtin::Eq => Item::new(compare::equal(&items[0], &items[1..])?),
+            Builtin::Ne => Item::new(!compare::equal(&items[0], &items[1..])?),
+            Builtin::Lt => Item::new(compare::less(&items[0], &items[1])?),
+            Builtin::Le => Item::new(compare::less_or_equal(&items[0], &items[1])?),
+            Builtin::Gt => Item::new(!compare::less_or_equal(&items[0], &items[1])?),
+            Builtin::Ge => Item::new(!compare::less(&items[0], &items[1])?),
         })
     }
 }
@@ -154,11 +149,7 @@ fn call(items: &[Item], callee: &str) -> Result<Item, FunctionError> {
     for (i, item) in arguments.iter().enumerate() {
         let param = function.params.get(i).copied().or(function.variadic).unwrap_or(Param::Any);
         let reason = match (&item.value, param) {
-            (_, Param::Any)
-            | (Value::String(_), Param::String)
-            | (Value::Int(_), Param::Int)
-            | (Value::Bool(_), Param::Bool)
-            | (Value::Nil, Param::Strings) => None,
+            (_, Param::Any) | (Value::String(_), Param::String) | (Value::Int(_), Param::Int) | (Value::Nil, Param::Strings) => None,
             (Value::List(list), Param::Strings) if &*list.type_name == "[]string" => None,
             (Value::Nil, _) => Some("value is nil; should be of type".to_string()),
             (value, _) => Some(format!("value has type {}; should be", value.type_name())),

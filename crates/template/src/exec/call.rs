@@ -154,8 +154,6 @@ impl<'t> Renderer<'t> {
             (ParamType::Param(Param::Strings), _) => self.fail(format!("can't handle {operand} for arg of type []string")),
             (ParamType::Param(Param::String), Operand::Text { text, .. }) => Ok(Item::new(text.as_str())),
             (ParamType::Param(Param::String), _) => self.fail(wrong("string")),
-            (ParamType::Param(Param::Bool), Operand::Bool { value, .. }) => Ok(Item::new(*value)),
-            (ParamType::Param(Param::Bool), _) => self.fail(wrong("bool")),
             (ParamType::Param(Param::Int), Operand::Number { number, .. }) => match number.int {
                 Some(int) => Ok(Item::new(int)),
                 None => self.fail(wrong("integer")),
@@ -179,8 +177,7 @@ impl<'t> Renderer<'t> {
         let fits = match (expected, &item.value) {
             (ParamType::Reflected | ParamType::Param(Param::Any), _)
             | (ParamType::Param(Param::String), Value::String(_))
-            | (ParamType::Param(Param::Int), Value::Int(_))
-            | (ParamType::Param(Param::Bool), Value::Bool(_)) => true,
+            | (ParamType::Param(Param::Int), Value::Int(_)) => true,
             (ParamType::Param(Param::Strings), Value::List(list)) => &*list.type_name == "[]string",
             _ => false,
         };

@@ -41,7 +41,7 @@ impl<'t> Renderer<'t> {
                 return self.call_named(dot, name, first, Location::Command(command), &words[1..], last);
             }
             Operand::Pipe(pipe) => {
-                self.reject_arguments(words, &last)?;
+                self.reject_arguments(first, words, &last)?;
                 return self.nested(|s| s.pipeline(dot, pipe));
             }
             Operand::Field { .. } | Operand::Variable { .. } | Operand::Chain { .. } => {
@@ -50,7 +50,7 @@ impl<'t> Renderer<'t> {
             _ => {}
         }
         self.at(Location::Operand(first));
-        self.reject_arguments(words, &last)?;
+        self.reject_arguments(first, words, &last)?;
         match first {
             Operand::Nil { .. } => self.fail("nil is not a command"),
             Operand::Number { number, .. } => self.ideal_constant(first, number),
@@ -61,22 +61,15 @@ impl<'t> Renderer<'t> {
         }
     }
 
-    fn reject_arguments(&self, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
-        if words.len() > 1 || last.is_some() {
-            return self.fail(format!("can't give argument to non-function {}", words[0]));
-        }
-        Ok(())
-    }
-
     /// Evaluates a field, variable or chain operand. `words` and `last` are the arguments of its last name.
     pub(super) fn chain(&mut self, dot: &Item, operand: &'t Operand, words: &'t [Operand], last: PipedValue) -> ExecResult<Item> {
         self.at(Location::Operand(operand));
-        let (receiver, names) = match operand {
+        let (mut receiver, names) = match operand {
             Operand::Field { names, .. } => (dot.clone(), names.as_slice()),
             Operand::Variable { names, .. } => {
                 let receiver = self.variable(&names[0])?;
                 if names.len() == 1 {
-                    self.reject_arguments_of(operand, words, &last)?;
+                    self.reject_arguments(operand, words, &last)?;
                     return Ok(receiver);
                 }
                 (receiver, &names[1..])
@@ -93,7 +86,6 @@ impl<'t> Renderer<'t> {
             }
             _ => unreachable!("only called for operands with names"),
         };
-        let mut receiver = receiver;
         let (last_name, path) = names.split_last().expect("the parser gives every chain a name");
         for name in path {
             receiver = self.field(dot, name, operand, &[], None, &receiver)?;
@@ -101,7 +93,7 @@ impl<'t> Renderer<'t> {
         self.field(dot, last_name, operand, words, last, &receiver)
     }
 
-    fn reject_arguments_of(&self, operand: &Operand, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
+    fn reject_arguments(&self, operand: &Operand, words: &[Operand], last: &PipedValue) -> ExecResult<()> {
         if words.len() > 1 || last.is_some() {
             return self.fail(format!("can't give argument to non-function {operand}"));
         }
@@ -151,7 +143,6 @@ impl<'t> Renderer<'t> {
                 }
                 return match self.template.missing_key {
                     MissingKey::Default => Ok(Item::invalid()),
-                    MissingKey::Zero => Ok(Item::element(&map.zero, any)),
                     MissingKey::Error => self.fail(format!("map has no entry for key {}", crate::gofmt::quote(name))),
                 };
             }

@@ -14,8 +14,6 @@ pub enum MissingKey {
     /// No value; it prints as `<no value>`.
     #[default]
     Default,
-    /// The zero value of the map's elements.
-    Zero,
     /// An error: `map has no entry for key "x"`.
     Error,
 }

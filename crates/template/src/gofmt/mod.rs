@@ -9,6 +9,7 @@ mod verbs;
 pub(crate) use float::{Style, format_float};
 pub(crate) use printer::Printer;
 pub(crate) use quoting::{is_print, quote, unicode_point};
+pub(crate) use verbs::sprintf;
 
 use crate::value::Value;
 
@@ -54,9 +55,4 @@ pub(crate) fn sprintln(values: &[Value]) -> String {
     }
     printer.push('\n');
     printer.into_text()
-}
-
-/// Like Go's `Sprintf`; `None` when the text would be longer than `bytes_max`.
-pub(crate) fn sprintf(format: &str, values: &[Value], bytes_max: usize) -> Option<String> {
-    verbs::sprintf(format, values, bytes_max)
 }

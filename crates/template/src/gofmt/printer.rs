@@ -82,29 +82,17 @@ impl Printer {
         {
             return self.print_text(value, text, verb);
         }
-        match value {
-            Value::Nil if self.flags.sharp_v => self.text.push_str("interface {}(nil)"),
-            Value::Nil => self.text.push_str("<nil>"),
+        // The underlying value of a named type selects the format, but errors show the named type.
+        match value.basic() {
             Value::Bool(b) if matches!(verb, 't' | 'v') => self.padded(&b.to_string()),
             Value::Int(n) => self.print_int(value, n.unsigned_abs(), *n < 0, true, verb),
             Value::Uint(n) => self.print_int(value, *n, false, false, verb),
             Value::Float(n) => self.print_float(value, *n, verb),
-            Value::Complex(re, im) => self.print_complex(value, *re, *im, verb),
             Value::String(text) | Value::Number(text) => self.print_text(value, text, verb),
-            Value::Named(named) => {
-                // The underlying value selects the format, but errors show the named type.
-                let basic = named.value.basic();
-                match basic {
-                    Value::Int(n) => self.print_int(value, n.unsigned_abs(), *n < 0, true, verb),
-                    Value::Uint(n) => self.print_int(value, *n, false, false, verb),
-                    Value::Float(n) => self.print_float(value, *n, verb),
-                    Value::String(text) | Value::Number(text) => {
-                        self.print_text(value, text, verb);
-                    }
-                    Value::Bool(b) if matches!(verb, 't' | 'v') => self.padded(&b.to_string()),
-                    _ => self.bad_verb(Some(value), verb),
-                }
-            }
+            _ if matches!(value, Value::Named(_)) => self.bad_verb(Some(value), verb),
+            Value::Nil if self.flags.sharp_v => self.text.push_str("interface {}(nil)"),
+            Value::Nil => self.text.push_str("<nil>"),
+            Value::Complex(re, im) => self.print_complex(value, *re, *im, verb),
             Value::List(list) => self.print_list(list, verb, depth),
             Value::Map(map) => self.print_map(map, verb, depth),
             Value::Struct(object) => {
@@ -120,9 +108,7 @@ impl Printer {
             Value::NilPointer(_) if matches!(verb, 'b' | 'o' | 'd' | 'x' | 'X') => {
                 self.print_int(value, 0, false, false, verb);
             }
-            Value::Bool(_) | Value::NilPointer(_) | Value::Function(_) => {
-                self.bad_verb_shallow(value, verb);
-            }
+            Value::Bool(_) | Value::Named(_) | Value::NilPointer(_) | Value::Function(_) => self.bad_verb_shallow(value, verb),
         }
     }
 

@@ -8,7 +8,7 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0usize;
     let mut opened = false;
-    for token in Tokens::new(json) {
+    for token in (Tokens { rest: json }) {
         let closes = matches!(token, "]" | "}");
         if opened && !closes {
             depth += 1;
@@ -40,7 +40,7 @@ pub fn indent(json: &str, indent: &str) -> Result<String, JsonError> {
 /// Removes all space between members.
 pub fn compact(json: &str) -> Result<String, JsonError> {
     parse(json)?;
-    Ok(Tokens::new(json).collect())
+    Ok(Tokens { rest: json }.collect())
 }
 
 fn new_line(out: &mut String, indent: &str, depth: usize) {
@@ -53,12 +53,6 @@ fn new_line(out: &mut String, indent: &str, depth: usize) {
 /// Splits valid JSON into punctuation, strings and other literals.
 struct Tokens<'t> {
     rest: &'t str,
-}
-
-impl<'t> Tokens<'t> {
-    fn new(json: &'t str) -> Tokens<'t> {
-        Tokens { rest: json }
-    }
 }
 
 impl<'t> Iterator for Tokens<'t> {

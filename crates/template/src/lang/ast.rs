@@ -103,12 +103,11 @@ pub(crate) enum Operand {
     Pipe(Box<Pipe>),
 }
 
-/// An untyped Go constant, with its value in every type that can represent it.
+/// An untyped Go constant, with its value in each default type that can represent it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NumberLiteral {
     pub(crate) text: String,
     pub(crate) int: Option<i64>,
-    pub(crate) uint: Option<u64>,
     pub(crate) float: Option<f64>,
     pub(crate) complex: Option<(f64, f64)>,
 }

@@ -6,12 +6,11 @@ use crate::gofmt::quote;
 
 /// Reads a number or character token.
 pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
-    let mut number = NumberLiteral { text: text.into(), int: None, uint: None, float: None, complex: None };
+    let mut number = NumberLiteral { text: text.into(), int: None, float: None, complex: None };
     match kind {
         Kind::CharConstant => {
             let code = char_constant(text)?;
             number.int = Some(i64::from(code));
-            number.uint = Some(u64::from(code));
             number.float = Some(f64::from(code));
             return Ok(number);
         }
@@ -28,12 +27,8 @@ pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
         simplify_complex(&mut number, 0.0, im);
         return Ok(number);
     }
-    number.uint = unsigned(text);
     number.int = signed(text);
-    if number.int == Some(0) {
-        number.uint = Some(0); // `unsigned` rejects "-0".
-    }
-    match (number.int, number.uint) {
+    match (number.int, unsigned(text)) {
         (Some(n), _) => number.float = Some(n as f64),
         (None, Some(n)) => number.float = Some(n as f64),
         (None, None) => {
@@ -46,7 +41,6 @@ pub(super) fn number(kind: Kind, text: &str) -> Result<NumberLiteral, String> {
             };
             number.float = Some(value);
             number.int = whole_int(value);
-            number.uint = whole_uint(value);
         }
     }
     Ok(number)
@@ -133,18 +127,12 @@ fn simplify_complex(number: &mut NumberLiteral, re: f64, im: f64) {
     if im == 0.0 {
         number.float = Some(re);
         number.int = whole_int(re);
-        number.uint = whole_uint(re);
     }
 }
 
 fn whole_int(value: f64) -> Option<i64> {
     const END: f64 = 9_223_372_036_854_775_808.0; // 2^63, the first that does not fit.
     (value.fract() == 0.0 && (-END..END).contains(&value)).then_some(value as i64)
-}
-
-fn whole_uint(value: f64) -> Option<u64> {
-    const END: f64 = 18_446_744_073_709_551_616.0; // 2^64
-    (value.fract() == 0.0 && (0.0..END).contains(&value)).then_some(value as u64)
 }
 
 fn complex(text: &str) -> Option<(f64, f64)> {
@@ -160,10 +148,8 @@ fn complex(text: &str) -> Option<(f64, f64)> {
 }
 
 fn signed(text: &str) -> Option<i64> {
-    let (negative, magnitude) = match text.strip_prefix(['+', '-']) {
-        Some(rest) => (text.starts_with('-'), rest),
-        None => (false, text),
-    };
+    let negative = text.starts_with('-');
+    let magnitude = text.strip_prefix(['+', '-']).unwrap_or(text);
     let value = i128::from(unsigned(magnitude)?);
     i64::try_from(if negative { -value } else { value }).ok()
 }
@@ -190,10 +176,8 @@ fn unsigned(text: &str) -> Option<u64> {
 
 /// Parses a decimal or hexadecimal float like Go, but rejects infinite values.
 pub(crate) fn float(text: &str) -> Option<f64> {
-    let (negative, magnitude) = match text.strip_prefix(['+', '-']) {
-        Some(rest) => (text.starts_with('-'), rest),
-        None => (false, text),
-    };
+    let negative = text.starts_with('-');
+    let magnitude = text.strip_prefix(['+', '-']).unwrap_or(text);
     let lower = magnitude.to_ascii_lowercase();
     if !underscores_ok(&lower) {
         return None;

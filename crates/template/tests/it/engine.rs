@@ -1,8 +1,6 @@
 //! Tests the features that the golden files do not cover: registered functions, service templates and limits.
 
-use swarm_template::{
-    Function, FunctionError, Functions, Limits, Map, MissingKey, Param, Struct, Template, Value, client_functions, service_template,
-};
+use swarm_template::{Function, FunctionError, Functions, Limits, Map, Param, Struct, Template, Value, client_functions, service_template};
 
 fn render(template: &str, data: &Value) -> Result<String, String> {
     let template = Template::parse(template, &client_functions()).map_err(|error| error.to_string())?;
@@ -64,11 +62,10 @@ fn service_templates_reject_unknown_names() {
 }
 
 #[test]
-fn missing_keys_can_be_zero_values() {
+fn missing_keys_have_no_value() {
     let data = Map::any().entry("labels", Value::string_map([("a", "1")])).into();
     let template = Template::parse("[{{.labels.b}}]", &Functions::new()).unwrap();
     assert_eq!(template.render(&data).unwrap(), "[<no value>]");
-    assert_eq!(template.missing_key(MissingKey::Zero).render(&data).unwrap(), "[]");
 }
 
 #[test]

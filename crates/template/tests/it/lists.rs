@@ -15,7 +15,7 @@ fn list(format: &str) -> Result<String, String> {
         Row::new("formatter.volumeContext")
             .column("Name", name)
             .column("Driver", "local")
-            .lazy("Size", || Value::from("N/A"))
+            .column("Size", "N/A")
             .labels([("com.example.a-b", "x"), ("z", "26")])
     });
     render_rows(FORMATS.resolve(format, false), &header, rows).map_err(|error| error.to_string())

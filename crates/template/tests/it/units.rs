@@ -202,9 +202,6 @@ fn cpu_counts_parse_exactly() {
     ] {
         assert_eq!(size::nano_cpus(text).unwrap_err().to_string(), error);
     }
-    assert_eq!(size::format_cpus(500_000_000), "0.500");
-    assert_eq!(size::format_cpus(1_234_500_000), "1.235");
-    assert_eq!(size::format_cpus(0), "0.000");
 }
 
 #[test]
