@@ -2,21 +2,18 @@
 
 use crate::command_line::values;
 use crate::error::{CliError, CliResult};
-use crate::output::warn;
+use crate::output::{print_line, warn};
 use crate::suggestion::did_you_mean;
 use crate::wording::reword_error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use swarm_client::{
-    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectError, ConnectFlags, Environment, RequestBuilder, config_dir,
+    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment, RequestBuilder, config_dir, context_name,
     resolve,
 };
 use swarm_engine_api::decode_response;
 use swarm_types::{Node, RegistryAuth, SwarmInfo};
-
-/// The context that takes its endpoint from flags and environment variables.
-const DEFAULT_CONTEXT: &str = "default";
 
 /// The global flags.
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -85,19 +82,9 @@ impl Cli {
         let version =
             environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| CliError::new(e.to_string()))?;
         let headers = config.http_headers.clone().into_iter().collect();
-        let client = Client::with_options(endpoint, ClientOptions { version, headers, user_agent: None });
-        Ok(Self { api: Api { client, version_pinned: version.is_some() }, context: context(globals, &environment, &config), config })
-    }
-}
-
-/// Returns the name of the context that [`resolve`] selects.
-fn context(globals: &GlobalFlags, environment: &Environment, config: &ConfigFile) -> String {
-    let host = || !globals.host.is_empty() || ["SWARM_HOST", "DOCKER_HOST"].iter().any(|key| environment.get(key).is_some());
-    let current = Some(config.current_context.as_str()).filter(|name| !name.is_empty());
-    match &globals.context {
-        Some(name) => name.clone(),
-        None if host() => DEFAULT_CONTEXT.to_owned(),
-        None => environment.get("DOCKER_CONTEXT").or(current).unwrap_or(DEFAULT_CONTEXT).to_owned(),
+        let client = Client::with_options(endpoint, ClientOptions { version, headers });
+        let context = context_name(&flags, &environment, &config).to_owned();
+        Ok(Self { api: Api { client, version_pinned: version.is_some() }, context, config })
     }
 }
 
@@ -123,7 +110,6 @@ impl Api {
         Ok(self.send(self.client.get(path), path).await?.text().await?)
     }
 
-    /// Streams the response body.
     pub(crate) async fn get_stream(&self, path: &str) -> CliResult<swarm_client::BodyStream> {
         Ok(self.client.get(path).send().await?.stream())
     }
@@ -135,6 +121,11 @@ impl Api {
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Like [`Api::get`], but returns `None` on 404.
+    pub(crate) async fn find<T: DeserializeOwned>(&self, path: &str) -> CliResult<Option<T>> {
+        self.find_text(path).await?.map(|text| decode(text.as_bytes())).transpose()
     }
 
     /// Posts JSON and decodes the response.
@@ -174,6 +165,18 @@ impl Api {
         Ok(self.send(self.client.delete(path), path).await?.bytes().await.map(drop)?)
     }
 
+    /// Deletes each object and prints its name. Continues after errors.
+    pub(crate) async fn delete_each(&self, names: &[String], path_of: impl Fn(&str) -> String) -> CliResult {
+        let mut failures = Vec::new();
+        for name in names {
+            match self.delete(&path_of(name)).await {
+                Ok(()) => print_line(name)?,
+                Err(failure) => failures.push(failure),
+            }
+        }
+        CliError::join(failures)
+    }
+
     /// Sends a request. If `path` names a service or a node that does not exist, the error suggests similar names.
     async fn send(&self, request: RequestBuilder, path: &str) -> CliResult<swarm_client::Response> {
         let object = path.split('?').next().and_then(|path| path.rsplit_once('/'));
@@ -201,15 +204,8 @@ impl Api {
         Ok(self.client.ping().await?.swarm == "active/manager")
     }
 
-    /// Returns the `Swarm` section of `/info`.
     pub(crate) async fn swarm_info(&self) -> CliResult<SwarmInfo> {
-        #[derive(serde::Deserialize)]
-        struct Info {
-            #[serde(rename = "Swarm", default)]
-            swarm: SwarmInfo,
-        }
-        let info: Info = self.get("/info").await?;
-        Ok(info.swarm)
+        Ok(self.get::<SwarmSection>("/info").await?.swarm)
     }
 
     /// Replaces `self` with the id of the daemon's node. Other references are returned unchanged.
@@ -231,15 +227,17 @@ impl Api {
         self.client.version().await.unwrap_or(swarm_client::NEWEST_API_VERSION)
     }
 
-    /// For upgrades and for streamed request bodies.
+    /// For raw connections, upgrades and streamed request bodies.
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
+}
 
-    /// Opens a raw connection to the daemon.
-    pub(crate) async fn dial(&self) -> Result<swarm_client::Connection, ConnectError> {
-        self.client.dial().await
-    }
+/// The part of `/info` that describes the swarm.
+#[derive(serde::Deserialize)]
+pub(crate) struct SwarmSection {
+    #[serde(rename = "Swarm", default)]
+    pub(crate) swarm: SwarmInfo,
 }
 
 fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {

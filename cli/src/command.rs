@@ -2,7 +2,7 @@
 
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
-use crate::command_line::{self, Invocation};
+use crate::command_line::{self, Invocation, PositionalArgs};
 use crate::doctor::{self, DoctorArgs};
 use crate::error::{CliError, CliResult};
 use crate::inspect_any::{self, InspectArgs};
@@ -13,7 +13,7 @@ use crate::payload::{self, ConfigCommand, SecretCommand};
 use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
-use crate::system::{self, CompletionArgs, EventsArgs, FormatArgs, ManArgs, SystemCommand};
+use crate::system::{self, EventsArgs, FormatArgs, SystemCommand};
 use crate::volume::{self, VolumeCommand};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
@@ -87,10 +87,10 @@ enum RootCommand {
     Events(EventsArgs),
     /// Generate the autocompletion script for the specified shell
     #[command(override_usage = "bash|zsh|fish")]
-    Completion(CompletionArgs),
+    Completion(PositionalArgs),
     /// Write the manual pages of all commands into a directory
     #[command(hide = true, override_usage = "DIRECTORY")]
-    Man(ManArgs),
+    Man(PositionalArgs),
     /// Print the reference of all commands as Markdown
     #[command(hide = true, override_usage = "")]
     Reference,

@@ -19,12 +19,9 @@ fn patch(raw: &mut Value, before: &Value, after: &Value) {
     }
     let empty = Map::new();
     // Only two objects can be merged. Any other value, such as `null`, is replaced.
-    let (raw_map, after_map) = match (&mut *raw, after) {
-        (Value::Object(raw), Value::Object(after)) => (raw, after),
-        _ => {
-            *raw = after.clone();
-            return;
-        }
+    let (Value::Object(raw_map), Value::Object(after_map)) = (&mut *raw, after) else {
+        *raw = after.clone();
+        return;
     };
     let before_map = before.as_object().unwrap_or(&empty);
     for key in before_map.keys().filter(|key| !after_map.contains_key(*key)) {

@@ -18,10 +18,13 @@ pub(crate) fn print(text: &str) -> CliResult {
 
 /// Prints `text` without escaping. Use it only if the CLI itself generated all control characters.
 pub(crate) fn print_raw(text: &str) -> CliResult {
-    let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes())?;
-    out.flush()?;
-    Ok(())
+    write_bytes(false, text.as_bytes())
+}
+
+/// Writes to standard error or to standard output, and flushes.
+pub(crate) fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
+    let mut out = std::io::stdout();
+    Ok(if is_stderr { std::io::stderr().write_all(bytes) } else { out.write_all(bytes).and_then(|()| out.flush()) }?)
 }
 
 pub(crate) fn print_line(text: &str) -> CliResult {

@@ -2,7 +2,7 @@
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
 use crate::query::{Filters, escape};
@@ -108,7 +108,7 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         }
         VolumeCommand::Rm { force, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            rm(&volumes, force.unwrap_or_default(), cli).await
+            cli.api.delete_each(&volumes, |name| format!("/volumes/{}?force={}", escape(name), force.unwrap_or_default())).await
         }
     }
 }
@@ -117,15 +117,11 @@ async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if args.names.len() > 1 {
         return Err(invocation.wrong_args("requires at most 1 argument"));
     }
-    let labels = split_pairs(&args.label);
-    let options = split_pairs(&args.opt);
+    let labels = parse::pairs(&args.label);
+    let options = parse::pairs(&args.opt);
     let request = serde_json::json!({"Name": args.names.first(), "Driver": args.driver, "Labels": labels, "DriverOpts": options});
     let volume: Volume = cli.api.post("/volumes/create", &request).await?;
     print_line(&volume.name)
-}
-
-fn split_pairs(pairs: &[String]) -> BTreeMap<&str, &str> {
-    pairs.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect()
 }
 
 async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
@@ -149,15 +145,4 @@ async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
             .labels(volume.labels.unwrap_or_default())
     });
     print_rows(&FORMATS, flags.format(&cli.config.volumes_format), flags.is_quiet(), &header, rows)
-}
-
-async fn rm(volumes: &[String], force: bool, cli: &Cli) -> CliResult {
-    let mut failures = Vec::new();
-    for name in volumes {
-        match cli.api.delete(&format!("/volumes/{}?force={force}", escape(name))).await {
-            Ok(()) => print_line(name)?,
-            Err(failure) => failures.push(failure),
-        }
-    }
-    CliError::join(failures)
 }

@@ -11,16 +11,12 @@ const SLOP: usize = 5;
 
 /// Renders the help of the command at `path`, wrapped to `width` columns.
 pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
-    let mut text = format!("Usage:  {path}");
-    if is_group(command) {
-        text.push_str(if path.contains(' ') { " COMMAND" } else { " [OPTIONS] COMMAND" });
-    } else {
-        let usage = command.clone().render_usage().to_string();
-        let rest = usage.strip_prefix("Usage:").unwrap_or(&usage).trim();
-        if !rest.is_empty() {
-            let _ = write!(text, " {rest}");
-        }
-    }
+    let usage = match is_group(command) {
+        true if path.contains(' ') => format!("{path} COMMAND"),
+        true => format!("{path} [OPTIONS] COMMAND"),
+        false => super::usage_line(path, command),
+    };
+    let mut text = format!("Usage:  {usage}");
     if let Some(about) = command.get_about() {
         let _ = write!(text, "\n\n{about}");
     }

@@ -33,3 +33,9 @@ pub(crate) fn with_docker_conventions(command: Command) -> Command {
         .arg(Arg::new(HELP).long(HELP).short('h').action(ArgAction::SetTrue).hide(true))
         .mut_subcommands(with_docker_conventions)
 }
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct PositionalArgs {
+    #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}

@@ -38,19 +38,16 @@ pub(crate) fn float(text: &str) -> Result<f32, String> {
 
 /// Parses an unsigned integer in base 10 only, as positional arguments require.
 pub(crate) fn decimal(text: &str) -> Result<u64, String> {
-    let number =
-        if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() { text.parse().map_err(|_| OUT_OF_RANGE) } else { Err(SYNTAX) };
-    number.map_err(|reason| number_error("ParseUint", text, &reason))
+    decimal_digits(text).map_err(|reason| number_error("ParseUint", text, &reason))
 }
 
 /// Parses a port number. The error is the bare reason, which `--publish` embeds in its own message.
 pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
-    match decimal(text) {
-        Ok(number) if number <= 0xffff => Ok(u32::try_from(number).unwrap_or(u32::MAX)),
-        Ok(_) => Err(OUT_OF_RANGE),
-        Err(_) if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) => Err(OUT_OF_RANGE),
-        Err(_) => Err(SYNTAX),
-    }
+    decimal_digits::<u16>(text).map(u32::from)
+}
+
+fn decimal_digits<T: std::str::FromStr>(text: &str) -> Result<T, &'static str> {
+    if text.bytes().all(|b| b.is_ascii_digit()) && !text.is_empty() { text.parse().map_err(|_| OUT_OF_RANGE) } else { Err(SYNTAX) }
 }
 
 /// A command line split into words as a shell does.

@@ -4,7 +4,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
-use crate::service::flags::parse::env as parse_env;
+use crate::service::flags::parse::{env as parse_env, pairs};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use swarm_types::{ConfigSource, Ipam, IpamConfig, NetworkCreate, NetworkCreated};
@@ -15,8 +15,8 @@ pub(crate) struct CreateArgs {
     #[arg(short = 'd', long, value_name = "string")]
     driver: Option<String>,
     /// Set driver specific options
-    #[arg(short = 'o', long = "opt", value_name = "map", value_parser = pair)]
-    opt: Vec<(String, String)>,
+    #[arg(short = 'o', long = "opt", value_name = "map")]
+    opt: Vec<String>,
     /// Set metadata on a network
     #[arg(long, value_name = "list", value_parser = parse_env)]
     label: Vec<String>,
@@ -57,11 +57,11 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "strings", value_delimiter = ',')]
     gateway: Vec<String>,
     /// Auxiliary IPv4 or IPv6 addresses used by Network driver
-    #[arg(long, value_name = "map", value_parser = pair)]
-    aux_address: Vec<(String, String)>,
+    #[arg(long, value_name = "map")]
+    aux_address: Vec<String>,
     /// Set IPAM driver specific options
-    #[arg(long, value_name = "map", value_parser = pair)]
-    ipam_opt: Vec<(String, String)>,
+    #[arg(long, value_name = "map")]
+    ipam_opt: Vec<String>,
     #[arg(hide = true)]
     args: Vec<String>,
 }
@@ -87,7 +87,7 @@ fn request(name: &str, args: &CreateArgs) -> CliResult<NetworkCreate> {
         enable_ipv6: args.ipv6,
         ipam: Some(Ipam {
             driver: args.ipam_driver.clone().unwrap_or_else(|| "default".to_owned()),
-            options: Some(args.ipam_opt.iter().cloned().collect()),
+            options: Some(pairs(&args.ipam_opt)),
             config,
         }),
         internal: args.internal.unwrap_or_default(),
@@ -95,8 +95,8 @@ fn request(name: &str, args: &CreateArgs) -> CliResult<NetworkCreate> {
         ingress: args.ingress.unwrap_or_default(),
         config_only: args.config_only.unwrap_or_default(),
         config_from: args.config_from.as_ref().map(|network| ConfigSource { network: network.clone() }),
-        options: args.opt.iter().cloned().collect(),
-        labels: args.label.iter().map(|label| label.split_once('=').unwrap_or((label, ""))).map(|(k, v)| (k.into(), v.into())).collect(),
+        options: pairs(&args.opt),
+        labels: pairs(&args.label),
     })
 }
 
@@ -127,9 +127,9 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
         }
         config.gateway.clone_from(text);
     }
-    for (name, text) in &args.aux_address {
+    for (name, text) in args.aux_address.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {
         let config = containing_subnet(&mut subnets, text).ok_or_else(|| format!("no matching subnet for aux-address {text}"))?;
-        config.auxiliary_addresses.insert(name.clone(), text.clone());
+        config.auxiliary_addresses.insert(name.to_owned(), text.to_owned());
     }
     Ok(subnets.into_iter().map(|(_, config)| config).collect())
 }
@@ -138,12 +138,6 @@ fn config(args: &CreateArgs) -> Result<Vec<IpamConfig>, String> {
 fn containing_subnet<'a>(subnets: &'a mut [(IpNet, IpamConfig)], text: &str) -> Option<&'a mut IpamConfig> {
     let address: IpAddr = text.split_once('/').map_or(text, |(address, _)| address).parse().ok()?;
     subnets.iter_mut().find(|(net, _)| net.contains(&address)).map(|(_, config)| config)
-}
-
-/// Parses `KEY=VALUE`. A bare key has an empty value.
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').unwrap_or((text, ""));
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]
@@ -160,7 +154,7 @@ mod tests {
             subnet: texts(&["10.1.0.0/16", "fd00::/64"]),
             ip_range: texts(&["10.1.8.0/24"]),
             gateway: texts(&["fd00::9", "10.1.0.9"]),
-            aux_address: vec![("router".into(), "10.1.0.2".into())],
+            aux_address: texts(&["router=10.1.0.2"]),
             ..CreateArgs::default()
         };
         let body = request("blue", &args).expect("the flags are valid");

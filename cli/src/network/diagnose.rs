@@ -15,16 +15,16 @@ const FORMATS: Formats = Formats {
     raw_quiet: None,
     quiet: "{{.Node}}",
 };
-/// Maps the API's entry kinds to column names.
-const KINDS: [(&str, &str); 8] = [
-    ("devices", "Devices"),
-    ("addresses", "Addresses"),
-    ("routes", "Routes"),
-    ("forwarding", "Forwarding"),
-    ("neighbours", "Neighbours"),
-    ("marks", "Marks"),
-    ("nftables", "Nftables"),
-    ("names", "Names"),
+/// Maps the API's entry kinds to column names and headings.
+const KINDS: [(&str, &str, &str); 8] = [
+    ("devices", "Devices", "DEVICES"),
+    ("addresses", "Addresses", "ADDRESSES"),
+    ("routes", "Routes", "ROUTES"),
+    ("forwarding", "Forwarding", "FORWARDING"),
+    ("neighbours", "Neighbours", "NEIGHBOURS"),
+    ("marks", "Marks", "MARKS"),
+    ("nftables", "Nftables", "NFTABLES"),
+    ("names", "Names", "NAMES"),
 ];
 
 #[derive(clap::Args, Debug)]
@@ -55,18 +55,8 @@ pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, cli: 
 
 fn header() -> Header {
     let first = [("Node", "NODE"), ("Network", "NETWORK"), ("Status", "STATUS")];
-    let kinds = [
-        ("Devices", "DEVICES"),
-        ("Addresses", "ADDRESSES"),
-        ("Routes", "ROUTES"),
-        ("Forwarding", "FORWARDING"),
-        ("Neighbours", "NEIGHBOURS"),
-        ("Marks", "MARKS"),
-        ("Nftables", "NFTABLES"),
-        ("Names", "NAMES"),
-        ("Repaired", "REPAIRED"),
-    ];
-    Header::new(first.into_iter().chain(kinds))
+    let kinds = KINDS.map(|(_, column, heading)| (column, heading));
+    Header::new(first.into_iter().chain(kinds).chain([("Repaired", "REPAIRED")]))
 }
 
 /// Returns one row per network. A node without networks or without a response gets one row with an empty network.
@@ -77,7 +67,7 @@ fn rows(node: &NodeDiagnosis) -> Vec<Row> {
             .column("Node", node.hostname.as_str())
             .column("Network", network.name.as_str())
             .column("Status", status);
-        let row = KINDS.iter().fold(row, |row, (kind, column)| {
+        let row = KINDS.iter().fold(row, |row, (kind, column, _)| {
             let entries = network.entries.get(*kind);
             row.column(column, entries.map_or_else(String::new, |entries| format!("{}/{}", entries.actual, entries.desired)))
         });

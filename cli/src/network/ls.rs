@@ -55,7 +55,6 @@ fn header() -> Header {
 
 fn row(network: &Network, full: bool) -> Row {
     let id = if full { network.id.clone() } else { network.id.chars().take(SHORT_ID).collect() };
-    let yes_or_no = |value: bool| if value { "true" } else { "false" };
     let created = network.created.to_string().replacen('T', " ", 1);
     let created = created.strip_suffix('Z').map_or_else(|| created.clone(), |time| format!("{time} +0000 UTC"));
     Row::new("network.networkContext")
@@ -63,9 +62,9 @@ fn row(network: &Network, full: bool) -> Row {
         .column("Name", network.name.as_str())
         .column("Driver", network.driver.as_str())
         .column("Scope", network.scope.as_str())
-        .column("IPv4", yes_or_no(network.enable_ipv4))
-        .column("IPv6", yes_or_no(network.enable_ipv6))
-        .column("Internal", yes_or_no(network.internal))
+        .column("IPv4", network.enable_ipv4.to_string())
+        .column("IPv6", network.enable_ipv6.to_string())
+        .column("Internal", network.internal.to_string())
         .column("CreatedAt", created)
         .labels(&network.labels)
 }

@@ -9,10 +9,10 @@ mod update;
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_line};
+use crate::output::print;
 use crate::query::{Filters, escape};
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
-use crate::render::list::ListFlags;
+use crate::render::list::ListArgs;
 use crate::render::task_table::{TaskFlags, print_tasks};
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};
@@ -21,7 +21,7 @@ use swarm_types::{Node, Task};
 pub(crate) enum NodeCommand {
     /// List nodes in the swarm
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(LsArgs),
+    Ls(ListArgs),
     /// Display detailed information on one or more nodes
     #[command(override_usage = "[OPTIONS] self|NODE [NODE...]")]
     Inspect(InspectArgs),
@@ -40,14 +40,6 @@ pub(crate) enum NodeCommand {
     /// Demote one or more nodes from manager in the swarm
     #[command(override_usage = "NODE [NODE...]")]
     Demote(NodesArgs),
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct LsArgs {
-    #[command(flatten)]
-    list: ListFlags,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -154,12 +146,5 @@ async fn node_tasks(name_or_id: &str, args: &PsArgs, cli: &Cli) -> CliResult<Vec
 async fn rm(args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.nodes)?;
     let force = if args.force.unwrap_or_default() { "?force=1" } else { "" };
-    let mut failures = Vec::new();
-    for node in &args.nodes {
-        match cli.api.delete(&format!("/nodes/{}{force}", escape(node))).await {
-            Ok(()) => print_line(node)?,
-            Err(failure) => failures.push(failure),
-        }
-    }
-    CliError::join(failures)
+    cli.api.delete_each(&args.nodes, |node| format!("/nodes/{}{force}", escape(node))).await
 }

@@ -1,84 +1,59 @@
 //! Renders `node inspect --pretty`.
 
+use crate::render::lines::LineWriter;
 use crate::render::list::{capitalized, go_time};
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use swarm_types::{Node, TlsInfo};
 
 const NANO: i64 = 1_000_000_000;
 
 pub(super) fn pretty(node: &Node) -> String {
-    let mut text = format!("ID:\t\t\t{}", node.id);
-    if !node.spec.name.is_empty() {
-        line(&mut text, &format!("Name:\t\t\t{}", node.spec.name));
-    }
-    labels(&mut text, "Labels:", &node.spec.labels);
-    line(&mut text, &format!("Hostname:              \t{}", node.description.hostname));
-    line(&mut text, &format!("Joined at:             \t{}", go_time(node.created_at)));
-    line(&mut text, "Status:");
-    line(&mut text, &format!(" State:\t\t\t{}", capitalized(node.status.state.as_str())));
-    if !node.status.message.is_empty() {
-        line(&mut text, &format!(" Message:              \t{}", capitalized(&node.status.message)));
-    }
-    line(&mut text, &format!(" Availability:         \t{}", capitalized(node.spec.availability.as_str())));
-    if !node.status.addr.is_empty() {
-        line(&mut text, &format!(" Address:\t\t{}", node.status.addr));
-    }
+    let mut out = LineWriter(format!("ID:\t\t\t{}", node.id));
+    out.non_empty("Name:\t\t\t", &node.spec.name);
+    out.pairs("Labels:", " - ", "=", &node.spec.labels);
+    out.line(&format!("Hostname:              \t{}", node.description.hostname));
+    out.line(&format!("Joined at:             \t{}", go_time(node.created_at)));
+    out.line("Status:");
+    out.line(&format!(" State:\t\t\t{}", capitalized(node.status.state.as_str())));
+    out.non_empty(" Message:              \t", &capitalized(&node.status.message));
+    out.line(&format!(" Availability:         \t{}", capitalized(node.spec.availability.as_str())));
+    out.non_empty(" Address:\t\t", &node.status.addr);
     if let Some(manager) = &node.manager_status {
-        line(&mut text, "Manager Status:");
-        line(&mut text, &format!(" Address:\t\t{}", manager.addr));
-        line(&mut text, &format!(" Raft Status:\t\t{}", capitalized(manager.reachability.as_str())));
-        line(&mut text, &format!(" Leader:\t\t{}", if manager.leader { "Yes" } else { "No" }));
+        out.line("Manager Status:");
+        out.line(&format!(" Address:\t\t{}", manager.addr));
+        out.line(&format!(" Raft Status:\t\t{}", capitalized(manager.reachability.as_str())));
+        out.line(&format!(" Leader:\t\t{}", if manager.leader { "Yes" } else { "No" }));
     }
-    description(&mut text, node);
-    text.push('\n');
-    text
+    description(&mut out, node);
+    out.0 + "\n"
 }
 
-fn description(text: &mut String, node: &Node) {
+fn description(out: &mut LineWriter, node: &Node) {
     let description = &node.description;
-    line(text, "Platform:");
-    line(text, &format!(" Operating System:\t{}", description.platform.os));
-    line(text, &format!(" Architecture:\t\t{}", description.platform.architecture));
-    line(text, "Resources:");
-    line(text, &format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / NANO));
-    line(text, &format!(" Memory:\t\t{}", memory(description.resources.memory_bytes)));
+    out.line("Platform:");
+    out.line(&format!(" Operating System:\t{}", description.platform.os));
+    out.line(&format!(" Architecture:\t\t{}", description.platform.architecture));
+    out.line("Resources:");
+    out.line(&format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / NANO));
+    out.line(&format!(" Memory:\t\t{}", memory(description.resources.memory_bytes)));
     if !description.engine.plugins.is_empty() {
         let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for plugin in &description.engine.plugins {
             plugins.entry(&plugin.kind).or_default().push(&plugin.name);
         }
-        line(text, "Plugins:");
+        out.line("Plugins:");
         for (kind, names) in plugins {
-            line(text, &format!(" {kind}:\t\t{}", names.join(", ")));
+            out.line(&format!(" {kind}:\t\t{}", names.join(", ")));
         }
     }
-    line(text, &format!("Engine Version:\t\t{}", description.engine.engine_version));
-    labels(text, "Engine Labels:", &description.engine.labels);
+    out.line(&format!("Engine Version:\t\t{}", description.engine.engine_version));
+    out.pairs("Engine Labels:", " - ", "=", &description.engine.labels);
     if description.tls_info != TlsInfo::default() {
-        line(text, "TLS Info:");
-        line(text, " TrustRoot:");
-        line(text, &description.tls_info.trust_root);
-        line(text, &format!(" Issuer Subject:\t{}", description.tls_info.cert_issuer_subject));
-        line(text, &format!(" Issuer Public Key:\t{}", description.tls_info.cert_issuer_public_key));
-    }
-}
-
-fn line(text: &mut String, next: &str) {
-    text.push('\n');
-    text.push_str(next);
-}
-
-fn labels(text: &mut String, title: &str, labels: &BTreeMap<String, String>) {
-    if labels.is_empty() {
-        return;
-    }
-    line(text, title);
-    for (key, value) in labels {
-        let _ = write!(text, "\n - {key}");
-        if !value.is_empty() {
-            let _ = write!(text, "={value}");
-        }
+        out.line("TLS Info:");
+        out.line(" TrustRoot:");
+        out.line(&description.tls_info.trust_root);
+        out.line(&format!(" Issuer Subject:\t{}", description.tls_info.cert_issuer_subject));
+        out.line(&format!(" Issuer Public Key:\t{}", description.tls_info.cert_issuer_public_key));
     }
 }
 

@@ -8,7 +8,7 @@ use crate::output::print_line;
 use crate::service::{environment::open_error, flags::parse};
 use std::fs::File;
 use std::io::{self, Read};
-use swarm_types::{Driver, Labels, PayloadSpec};
+use swarm_types::{Driver, PayloadSpec};
 
 /// The read limits exceed the daemon's size limits, so the daemon rejects oversized data with its own message.
 const SECRET_BYTES_MAX: u64 = 2 * 500 * 1024;
@@ -57,7 +57,7 @@ pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, cli
     };
     let spec = PayloadSpec {
         name: name.clone(),
-        labels: labels(&args.label),
+        labels: parse::pairs(&args.label),
         data: data.into(),
         driver: driver.map(driver_named),
         templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
@@ -71,7 +71,7 @@ pub(super) async fn config(args: &ConfigCreateArgs, invocation: &Invocation, cli
     let data = read(file, CONFIG_BYTES_MAX).map_err(|reason| CliError::new(format!("error reading content from {file:?}: {reason}")))?;
     let spec = PayloadSpec {
         name: name.clone(),
-        labels: labels(&args.label),
+        labels: parse::pairs(&args.label),
         data: data.into(),
         driver: None,
         templating: args.template_driver.as_deref().filter(|driver| !driver.is_empty()).map(driver_named),
@@ -91,10 +91,6 @@ async fn post(kind: PayloadKind, spec: &PayloadSpec, cli: &Cli) -> CliResult {
 
 fn driver_named(name: &str) -> Driver {
     Driver { name: name.to_owned(), ..Driver::default() }
-}
-
-fn labels(given: &[String]) -> Labels {
-    given.iter().map(|label| label.split_once('=').unwrap_or((label, ""))).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 fn secret_bytes(file: &str) -> CliResult<Vec<u8>> {

@@ -7,10 +7,10 @@ mod pretty;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_line};
+use crate::output::print;
 use crate::query::escape;
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
-use crate::render::list::ListFlags;
+use crate::render::list::ListArgs;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
@@ -22,7 +22,7 @@ pub(crate) enum SecretCommand {
     Create(SecretCreateArgs),
     /// List secrets
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(LsArgs),
+    Ls(ListArgs),
     /// Display detailed information on one or more secrets
     #[command(override_usage = "[OPTIONS] SECRET [SECRET...]")]
     Inspect(InspectArgs),
@@ -38,21 +38,13 @@ pub(crate) enum ConfigCommand {
     Create(ConfigCreateArgs),
     /// List configs
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(LsArgs),
+    Ls(ListArgs),
     /// Display detailed information on one or more configs
     #[command(override_usage = "[OPTIONS] CONFIG [CONFIG...]")]
     Inspect(InspectArgs),
     /// Remove one or more configs
     #[command(override_usage = "CONFIG [CONFIG...]", alias = "remove")]
     Rm(RmArgs),
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct LsArgs {
-    #[command(flatten)]
-    list: ListFlags,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -102,7 +94,7 @@ pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, 
     }
 }
 
-async fn ls(kind: PayloadKind, args: &LsArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+async fn ls(kind: PayloadKind, args: &ListArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     match kind {
         PayloadKind::Secret => ls::secrets(&args.list, cli).await,
@@ -137,12 +129,5 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
 
 async fn rm(kind: PayloadKind, args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.objects)?;
-    let mut failures = Vec::new();
-    for object in &args.objects {
-        match cli.api.delete(&format!("{}/{}", kind.path(), escape(object))).await {
-            Ok(()) => print_line(object)?,
-            Err(failure) => failures.push(failure),
-        }
-    }
-    CliError::join(failures)
+    cli.api.delete_each(&args.objects, |object| format!("{}/{}", kind.path(), escape(object))).await
 }

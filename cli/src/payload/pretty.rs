@@ -1,7 +1,7 @@
 //! Renders `secret inspect --pretty` and `config inspect --pretty`.
 
+use crate::render::lines::LineWriter;
 use crate::render::list::go_time;
-use std::fmt::Write as _;
 use swarm_types::{Config, Labels, Secret};
 
 pub(super) fn secret(secret: &Secret) -> String {
@@ -31,17 +31,9 @@ pub(super) fn config(config: &Config) -> String {
 }
 
 fn labels(labels: &Labels) -> String {
-    let mut text = String::new();
-    if !labels.is_empty() {
-        text.push_str("\nLabels:");
-    }
-    for (key, value) in labels {
-        let _ = write!(text, "\n - {key}");
-        if !value.is_empty() {
-            let _ = write!(text, "={value}");
-        }
-    }
-    text
+    let mut out = LineWriter(String::new());
+    out.pairs("Labels:", " - ", "=", labels);
+    out.0
 }
 
 #[cfg(test)]

@@ -16,6 +16,14 @@ pub(crate) struct ListFlags {
     pub(crate) filter: Vec<String>,
 }
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) list: ListFlags,
+    #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}
+
 /// Help for `--format` of list commands.
 pub(crate) const FORMAT_HELP: &str = "Format output using a custom template:
 'table':            Print output in table format with column headers (default)

@@ -2,5 +2,6 @@
 
 pub(crate) mod image;
 pub(crate) mod inspect;
+pub(crate) mod lines;
 pub(crate) mod list;
 pub(crate) mod task_table;

@@ -5,6 +5,8 @@ use crate::error::CliResult;
 use crate::query::escape;
 use crate::render::image;
 use crate::render::list::{ago, capitalized, choose_format, print_rows};
+use futures_util::future::join;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
 use swarm_types::{Node, Service, Task, Timestamp};
@@ -70,7 +72,7 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
 async fn resolve(tasks: &[Task], cli: &Cli) -> Names {
     let services: BTreeSet<String> = tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
     let nodes: BTreeSet<String> = tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
-    let (services, nodes) = futures_util::future::join(all_services(&services, cli), all_nodes(&nodes, cli)).await;
+    let (services, nodes) = join(fetch_objects::<Service>("/services", &services, cli), fetch_objects::<Node>("/nodes", &nodes, cli)).await;
     Names {
         services: services.into_iter().map(|service| (service.id.to_string(), service.spec.name)).collect(),
         nodes: nodes
@@ -84,19 +86,11 @@ async fn resolve(tasks: &[Task], cli: &Cli) -> Names {
 }
 
 // Errors are ignored because the object may have been removed. The table then shows its id.
-async fn all_services(ids: &BTreeSet<String>, cli: &Cli) -> Vec<Service> {
+async fn fetch_objects<T: DeserializeOwned>(collection: &str, ids: &BTreeSet<String>, cli: &Cli) -> Vec<T> {
     match ids.iter().collect::<Vec<_>>()[..] {
         [] => Vec::new(),
-        [only] => cli.api.get(&format!("/services/{}", escape(only))).await.into_iter().collect(),
-        _ => cli.api.get("/services").await.unwrap_or_default(),
-    }
-}
-
-async fn all_nodes(ids: &BTreeSet<String>, cli: &Cli) -> Vec<Node> {
-    match ids.iter().collect::<Vec<_>>()[..] {
-        [] => Vec::new(),
-        [only] => cli.api.get(&format!("/nodes/{}", escape(only))).await.into_iter().collect(),
-        _ => cli.api.get("/nodes").await.unwrap_or_default(),
+        [only] => cli.api.get(&format!("{collection}/{}", escape(only))).await.into_iter().collect(),
+        _ => cli.api.get(collection).await.unwrap_or_default(),
     }
 }
 

@@ -1,9 +1,8 @@
 //! Finds the containers of a service or a task, for `exec`, `stats`, `top` and `cp`.
 
 use crate::cli::Cli;
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::query::{Filters, escape};
-use swarm_engine_api::decode_response;
 use swarm_types::{Node, NodeState, Service, Task, TaskState};
 
 /// Limits the open connections of a command that addresses all tasks.
@@ -24,7 +23,7 @@ pub(super) struct TaskContainer {
 pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskContainer>> {
     let (service_name, slot) = target.split_once('.').map_or((target, None), |(service, slot)| (service, Some(slot)));
     let is_full_name = slot.is_some_and(|slot| slot.contains('.'));
-    let service: Option<Service> = if is_full_name { None } else { find(&format!("/services/{}", escape(service_name)), cli).await? };
+    let service: Option<Service> = if is_full_name { None } else { cli.api.find(&format!("/services/{}", escape(service_name))).await? };
     let (service, mut tasks) = match service {
         Some(service) => {
             let mut filters = Filters::default();
@@ -34,7 +33,7 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
             (service, tasks)
         }
         None => {
-            let task: Option<Task> = find(&format!("/tasks/{}", escape(target)), cli).await?;
+            let task: Option<Task> = cli.api.find(&format!("/tasks/{}", escape(target))).await?;
             let Some((service_id, task)) = task.and_then(|task| Some((task.service_id?, task))) else {
                 return Err(format!("no such task or service: {target}{}", cli.api.suggest_name(&["/services"], service_name).await).into());
             };
@@ -67,9 +66,4 @@ pub(super) async fn find_one(target: &str, cli: &Cli) -> CliResult<TaskContainer
 
 fn slot_of(task: &Task) -> String {
     task.node_id.filter(|_| task.slot == 0).map_or_else(|| task.slot.to_string(), |node| node.to_string())
-}
-
-async fn find<T: serde::de::DeserializeOwned>(path: &str, cli: &Cli) -> CliResult<Option<T>> {
-    let decode = |text: String| decode_response(text.as_bytes()).map_err(|e| CliError::new(format!("Error reading JSON: {e}")));
-    cli.api.find_text(path).await?.map(decode).transpose()
 }

@@ -38,9 +38,5 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
         warn(&warning);
     }
     print_line(&created.id)?;
-    let wait = flags.service.wait;
-    if wait.detach.detach.unwrap_or_default() {
-        return Ok(());
-    }
-    progress::wait(&created.id, wait.quiet.unwrap_or_default(), cli).await
+    progress::wait(&created.id, flags.service.wait, cli).await
 }

@@ -43,12 +43,7 @@ pub(crate) fn key(variable: &str) -> &str {
 
 /// Formats the error like Go's `os.Open`.
 pub(crate) fn open_error(path: &str, error: &std::io::Error) -> String {
-    let reason = match error.kind() {
-        std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-        std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-        _ => error.to_string(),
-    };
-    format!("open {path}: {reason}")
+    format!("open {path}: {}", swarm_client::go_reason(error))
 }
 
 #[cfg(test)]

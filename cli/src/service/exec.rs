@@ -6,12 +6,13 @@ use super::logs::stream::{Frame, FrameDecoder};
 use crate::cli::Cli;
 use crate::command_line::values::boolean;
 use crate::error::{CliError, CliResult};
+use crate::output::write_bytes;
 use crate::query::escape;
 use futures_util::{StreamExt as _, stream};
 use rustix::stdio::{stdin, stdout};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use serde_json::{Value, json};
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -106,14 +107,14 @@ async fn print_output(mut from_daemon: impl AsyncRead + Unpin, is_tty: bool, pre
             break;
         }
         if is_tty {
-            write(false, &buffer[..length])?;
+            write_bytes(false, &buffer[..length])?;
             continue;
         }
         decoder.extend(&buffer[..length]);
         while let Some(Frame { stream, text }) = decoder.next()? {
             let is_stderr = stream == Frame::STDERR;
             if prefix.is_empty() {
-                write(is_stderr, text)?;
+                write_bytes(is_stderr, text)?;
                 continue;
             }
             let line = &mut lines[usize::from(is_stderr)];
@@ -132,12 +133,7 @@ async fn print_output(mut from_daemon: impl AsyncRead + Unpin, is_tty: bool, pre
 }
 
 fn write_line(is_stderr: bool, prefix: &str, line: &[u8]) -> CliResult {
-    write(is_stderr, &[prefix.as_bytes(), line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat())
-}
-
-fn write(is_stderr: bool, bytes: &[u8]) -> CliResult {
-    let mut out = std::io::stdout();
-    Ok(if is_stderr { std::io::stderr().write_all(bytes) } else { out.write_all(bytes).and_then(|()| out.flush()) }?)
+    write_bytes(is_stderr, &[prefix.as_bytes(), line.strip_suffix(b"\n").unwrap_or(line), b"\n"].concat())
 }
 
 /// Gives the terminal of the exec the size of this one, now and after each change.

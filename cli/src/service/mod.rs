@@ -24,11 +24,10 @@ pub(crate) mod update;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
-use crate::error::{CliError, CliResult};
-use crate::output::print_line;
+use crate::error::CliResult;
 use crate::query::escape;
 use crate::render::inspect::InspectFlags;
-use crate::render::list::ListFlags;
+use crate::render::list::ListArgs;
 use crate::render::task_table::TaskFlags;
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 
@@ -39,7 +38,7 @@ pub(crate) enum ServiceCommand {
     Create(Box<CreateArgs>),
     /// List services
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(LsArgs),
+    Ls(ListArgs),
     /// Fetch the logs of a service or task
     #[command(override_usage = "[OPTIONS] SERVICE|TASK")]
     Logs(LogsArgs),
@@ -82,14 +81,6 @@ pub(crate) struct CreateArgs {
     /// Image, command and arguments
     #[arg(hide = true, trailing_var_arg = true)]
     command: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct LsArgs {
-    #[command(flatten)]
-    list: ListFlags,
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -229,18 +220,7 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Rm(args) => {
             invocation.at_least_one_arg(&args.services)?;
-            rm(&args.services, cli).await
+            cli.api.delete_each(&args.services, |service| format!("/services/{}", escape(service))).await
         }
     }
-}
-
-async fn rm(services: &[String], cli: &Cli) -> CliResult {
-    let mut failures = Vec::new();
-    for service in services {
-        match cli.api.delete(&format!("/services/{}", escape(service))).await {
-            Ok(()) => print_line(service)?,
-            Err(failure) => failures.push(failure),
-        }
-    }
-    CliError::join(failures)
 }

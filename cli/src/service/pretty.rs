@@ -1,9 +1,8 @@
 //! Renders `service inspect --pretty`.
 
+use crate::render::lines::LineWriter;
 use crate::render::list::ago;
 use crate::wording::reword_update_message;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use swarm_template::{duration, human};
 use swarm_types::{
     ContainerSpec, HealthConfig, Limits, Mount, Resources, Service, TaskSpec, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
@@ -46,37 +45,6 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     }
     out.0.push('\n');
     out.0
-}
-
-/// Builds text in which a line break precedes each line.
-struct LineWriter(String);
-
-impl LineWriter {
-    fn line(&mut self, text: &str) {
-        self.0.push('\n');
-        self.0.push_str(text);
-    }
-
-    /// Adds a line unless `text` is empty.
-    fn non_empty(&mut self, label: &str, text: &str) {
-        if !text.is_empty() {
-            self.line(&format!("{label}{text}"));
-        }
-    }
-
-    /// Adds a title and one line per pair, unless `pairs` is empty.
-    fn pairs(&mut self, title: &str, indent: &str, between: &str, pairs: &BTreeMap<String, String>) {
-        if pairs.is_empty() {
-            return;
-        }
-        self.line(title);
-        for (key, value) in pairs {
-            self.line(&format!("{indent}{key}"));
-            if !value.is_empty() {
-                let _ = write!(self.0, "{between}{value}");
-            }
-        }
-    }
 }
 
 fn mode(out: &mut LineWriter, service: &Service) {

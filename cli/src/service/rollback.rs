@@ -13,8 +13,5 @@ pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliRe
         warn(&warning);
     }
     print_line(service)?;
-    if wait.detach.detach.unwrap_or_default() {
-        return Ok(());
-    }
-    progress::wait(service, wait.quiet.unwrap_or_default(), cli).await
+    progress::wait(service, wait, cli).await
 }

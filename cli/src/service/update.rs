@@ -9,7 +9,7 @@ use crate::error::{CliError, CliResult};
 use crate::json_patch;
 use crate::output::{print_line, warn};
 use crate::query::escape;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_engine_api::decode_value;
 use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version};
@@ -50,14 +50,11 @@ impl StoredService {
         auth: Option<&RegistryAuth>,
         cli: &Cli,
     ) -> CliResult<Vec<String>> {
-        let spec = json_patch::apply_changes(self.raw, before, after)?;
-        let path = format!("/services/{}/update?registryAuthFrom=spec&version={}", self.id, self.version.index);
-        let updated: UpdateResponse = cli.api.post_with_auth(&path, &spec, auth).await?;
-        Ok(updated.warnings.unwrap_or_default())
+        self.replace(&json_patch::apply_changes(self.raw.clone(), before, after)?, auth, cli).await
     }
 
     /// Replaces the whole spec. Returns the daemon's warnings.
-    pub(crate) async fn replace(self, spec: &ServiceSpec, auth: Option<&RegistryAuth>, cli: &Cli) -> CliResult<Vec<String>> {
+    pub(crate) async fn replace(&self, spec: &impl Serialize, auth: Option<&RegistryAuth>, cli: &Cli) -> CliResult<Vec<String>> {
         let path = format!("/services/{}/update?registryAuthFrom=spec&version={}", self.id, self.version.index);
         let updated: UpdateResponse = cli.api.post_with_auth(&path, spec, auth).await?;
         Ok(updated.warnings.unwrap_or_default())
@@ -101,9 +98,5 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         warn(&warning);
     }
     print_line(service)?;
-    let wait = flags.service.wait;
-    if wait.detach.detach.unwrap_or_default() {
-        return Ok(());
-    }
-    progress::wait(service, wait.quiet.unwrap_or_default(), cli).await
+    progress::wait(service, flags.service.wait, cli).await
 }

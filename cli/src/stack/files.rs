@@ -47,10 +47,7 @@ pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| {
-        let text = open_error("", &error);
-        text.strip_prefix("open : ").unwrap_or(&text).to_owned()
-    })
+    std::fs::read(path).map_err(|error| swarm_client::go_reason(&error))
 }
 
 /// Reads a file. `-` means standard input, but only as the first file.

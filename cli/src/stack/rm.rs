@@ -29,10 +29,7 @@ struct StackObject {
 pub(super) async fn rm(stacks: &[String], detach: bool, cli: &Cli) -> CliResult {
     let mut failures = Vec::new();
     for stack in stacks {
-        match remove(stack, detach, cli).await {
-            Ok(()) => {}
-            Err(failure) => failures.push(failure),
-        }
+        failures.extend(remove(stack, detach, cli).await.err());
     }
     CliError::join(failures)
 }
@@ -60,15 +57,11 @@ async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
 /// Lists the objects of a stack in removal order. Services come first because they use the others.
 async fn list_objects(stack: &str, cli: &Cli) -> CliResult<Vec<StackObject>> {
     let list = |path: &str| with_stack_filter(Filters::default(), stack).url(path, &[]);
-    let services = list("/services");
-    let secrets = list("/secrets");
-    let configs = list("/configs");
-    let networks = list("/networks");
-    let mut services: Vec<Service> = cli.api.get(&services).await?;
+    let mut services: Vec<Service> = cli.api.get(&list("/services")).await?;
     services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
-    let secrets: Vec<Secret> = cli.api.get(&secrets).await?;
-    let configs: Vec<Config> = cli.api.get(&configs).await?;
-    let networks: Vec<NamedNetwork> = cli.api.get(&networks).await?;
+    let secrets: Vec<Secret> = cli.api.get(&list("/secrets")).await?;
+    let configs: Vec<Config> = cli.api.get(&list("/configs")).await?;
+    let networks: Vec<NamedNetwork> = cli.api.get(&list("/networks")).await?;
     let object = |kind: &'static str, name: String, id: &str| StackObject { kind, name, path: format!("/{kind}s/{}", escape(id)) };
     let mut all: Vec<StackObject> = services.into_iter().map(|s| object("service", s.spec.name, s.id.as_str())).collect();
     all.extend(secrets.into_iter().map(|s| object("secret", s.spec.name, s.id.as_str())));

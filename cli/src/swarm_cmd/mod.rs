@@ -12,8 +12,8 @@ pub(crate) use reconnect::{ReconnectArgs, reconnect};
 pub(crate) use restore::{RestoreArgs, restore};
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
 use crate::command_line::values;
+use crate::command_line::{Invocation, PositionalArgs};
 use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
@@ -21,8 +21,8 @@ use crate::query::escape;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
 use stored_spec::stored_spec;
-use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Swarm, SwarmSpec};
-use unlock::{UnlockArgs, UnlockKeyArgs, print_unlock_instructions};
+use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
+use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SwarmCommand {
@@ -43,7 +43,7 @@ pub(crate) enum SwarmCommand {
     Leave(LeaveArgs),
     /// Unlock swarm
     #[command(override_usage = "")]
-    Unlock(UnlockArgs),
+    Unlock(PositionalArgs),
     /// Manage the unlock key
     #[command(override_usage = "[OPTIONS]")]
     UnlockKey(UnlockKeyArgs),
@@ -127,26 +127,11 @@ pub(crate) async fn run(command: SwarmCommand, invocation: &Invocation, cli: &Cl
     }
 }
 
-#[derive(Clone, Copy)]
-enum JoinRole {
-    Worker,
-    Manager,
-}
-
-impl JoinRole {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Worker => "worker",
-            Self::Manager => "manager",
-        }
-    }
-
-    fn token(self, swarm: &Swarm) -> String {
-        let tokens = swarm.join_tokens.clone().unwrap_or_default();
-        match self {
-            Self::Worker => tokens.worker,
-            Self::Manager => tokens.manager,
-        }
+fn token_for(role: Role, swarm: Swarm) -> String {
+    let tokens = swarm.join_tokens.unwrap_or_default();
+    match role {
+        Role::Worker => tokens.worker,
+        Role::Manager => tokens.manager,
     }
 }
 
@@ -199,7 +184,7 @@ fn suggest_advertise_addr(error: CliError) -> CliError {
 
 /// Prints how to add workers and managers to a swarm whose only manager is `node`.
 async fn print_first_manager_instructions(cli: &Cli, node: &NodeId) -> CliResult {
-    print_join_instructions(cli, node.as_str(), JoinRole::Worker).await?;
+    print_join_instructions(cli, node.as_str(), Role::Worker).await?;
     print_line("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.")
 }
 
@@ -211,7 +196,7 @@ async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
         data_path_addr: args.node.data_path_addr.clone().unwrap_or_default(),
         remote_addrs: vec![remote],
         join_token: args.token.unwrap_or_default(),
-        availability: args.node.availability.as_ref().map_or(Ok(swarm_types::Availability::default()), |_| args.node.availability())?,
+        availability: args.node.availability()?,
     };
     cli.api.post_empty("/swarm/join", Some(&request)).await?;
     let info = cli.api.swarm_info().await?;
@@ -223,15 +208,15 @@ async fn join(args: JoinArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
 
 async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let role = match invocation.one_arg(&args.args)? {
-        "worker" => JoinRole::Worker,
-        "manager" => JoinRole::Manager,
+        "worker" => Role::Worker,
+        "manager" => Role::Manager,
         other => return Err(CliError::new(format!("unknown role {other}"))),
     };
     let quiet = args.quiet.unwrap_or_default();
     if args.rotate.unwrap_or_default() {
         let rotate = match role {
-            JoinRole::Worker => "rotateWorkerToken",
-            JoinRole::Manager => "rotateManagerToken",
+            Role::Worker => "rotateWorkerToken",
+            Role::Manager => "rotateManagerToken",
         };
         let (version, spec) = stored_spec(cli).await?;
         let path = format!("/swarm/update?version={}&{rotate}=true", version.index);
@@ -242,23 +227,23 @@ async fn join_token(args: &JoinTokenArgs, invocation: &Invocation, cli: &Cli) ->
     }
     if quiet {
         let swarm: Swarm = cli.api.get("/swarm").await?;
-        return print_line(&role.token(&swarm));
+        return print_line(&token_for(role, swarm));
     }
     let info = cli.api.swarm_info().await?;
     print_join_instructions(cli, &info.node_id, role).await
 }
 
 /// Prints the join command if `node` is a manager.
-async fn print_join_instructions(cli: &Cli, node: &str, role: JoinRole) -> CliResult {
+async fn print_join_instructions(cli: &Cli, node: &str, role: Role) -> CliResult {
     let node: Node = cli.api.get(&format!("/nodes/{}", escape(node))).await?;
     let swarm: Swarm = cli.api.get("/swarm").await?;
     let Some(manager) = node.manager_status else {
         return Ok(());
     };
-    print(&join_instructions(role, &role.token(&swarm), &manager.addr))
+    print(&join_instructions(role, &token_for(role, swarm), &manager.addr))
 }
 
-fn join_instructions(role: JoinRole, token: &str, address: &str) -> String {
+fn join_instructions(role: Role, token: &str, address: &str) -> String {
     format!("To add a {} to this swarm, run the following command:\n\n    swarm join --token {token} {address}\n\n", role.as_str())
 }
 

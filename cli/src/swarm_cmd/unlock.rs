@@ -2,19 +2,13 @@
 
 use super::stored_spec::stored_spec;
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line};
 use crate::prompt::read_hidden_line;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal as _;
 use swarm_types::{LocalNodeState, Swarm};
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct UnlockArgs {
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UnlockKeyArgs {
@@ -35,7 +29,7 @@ struct UnlockKeyBody {
     unlock_key: String,
 }
 
-pub(super) async fn unlock(args: &UnlockArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn unlock(args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     match cli.api.swarm_info().await?.local_node_state {
         LocalNodeState::Inactive => return Err(CliError::new("error: this node is not part of a swarm")),

@@ -6,7 +6,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, split, stdin, s
 
 /// Copies bytes in both directions until the daemon closes the connection. EOF on standard input only half-closes it.
 pub(super) async fn dial_stdio(cli: &Cli) -> CliResult {
-    let connection = cli.api.dial().await;
+    let connection = cli.api.client().dial().await;
     let connection = connection.map_err(|e| CliError::new(format!("failed to open the raw stream connection: {e}")))?;
     let (from_daemon, to_daemon) = split(connection);
     let sending = forward(stdin(), to_daemon, "stdin to stream");

@@ -64,9 +64,8 @@ enum EventFormat {
 }
 
 /// The fields that the default format prints.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[derive(Default)]
 struct Event {
     #[serde(rename = "Type")]
     kind: String,

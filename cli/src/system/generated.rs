@@ -1,6 +1,6 @@
 //! Generates completion scripts and manual pages from the command tree.
 
-use crate::command_line::{Invocation, usage_line};
+use crate::command_line::{Invocation, PositionalArgs, usage_line};
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use clap::builder::PossibleValuesParser;
@@ -8,19 +8,7 @@ use clap::{Arg, Command};
 use clap_complete::Shell;
 use std::fs;
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct CompletionArgs {
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct ManArgs {
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
-
-pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &mut Command) -> CliResult {
+pub(crate) fn completion(args: &PositionalArgs, invocation: &Invocation, tree: &mut Command) -> CliResult {
     let shell = match invocation.one_arg(&args.args)? {
         "bash" => Shell::Bash,
         "zsh" => Shell::Zsh,
@@ -33,7 +21,7 @@ pub(crate) fn completion(args: &CompletionArgs, invocation: &Invocation, tree: &
 }
 
 /// Writes a manual page for every command into a directory, which is created if necessary.
-pub(crate) fn man(args: &ManArgs, invocation: &Invocation, tree: Command) -> CliResult {
+pub(crate) fn man(args: &PositionalArgs, invocation: &Invocation, tree: Command) -> CliResult {
     let dir = invocation.one_arg(&args.args)?;
     fs::create_dir_all(dir).map_err(|error| CliError::new(format!("could not create {dir}: {error}")))?;
     clap_mangen::generate_to(with_full_usage(tree, "swarm"), dir)

@@ -1,7 +1,7 @@
 //! `info`: prints engine and swarm information in Docker's layout.
 
 use super::{FormatArgs, VERSION};
-use crate::cli::Cli;
+use crate::cli::{Cli, SwarmSection};
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, warn};
@@ -42,11 +42,6 @@ struct Info {
 
 impl Info {
     fn parse(json: &str) -> CliResult<Self> {
-        #[derive(serde::Deserialize)]
-        struct SwarmSection {
-            #[serde(rename = "Swarm", default)]
-            swarm: SwarmInfo,
-        }
         let wrong = |e: DecodeError| CliError::new(format!("cannot read the daemon's response: {e}"));
         let part: SwarmSection = decode_response(json.as_bytes()).map_err(wrong)?;
         Ok(Self { json: decode_response(json.as_bytes()).map_err(wrong)?, swarm: part.swarm })
@@ -178,16 +173,8 @@ impl Info {
         let insecure = part("IndexConfigs").and_then(Json::as_object).into_iter().flatten();
         let insecure = insecure.filter(|(_, index)| index.get("Secure") == Some(&Json::Bool(false))).map(|(name, _)| name.clone());
         let networks = part("InsecureRegistryCIDRs").and_then(Json::as_array).into_iter().flatten().map(json_text);
-        let all: Vec<String> = insecure.chain(networks).collect();
-        if !all.is_empty() {
-            out.line(" Insecure Registries:");
-            all.iter().for_each(|name| out.line(&format!("  {name}")));
-        }
-        let mirrors: Vec<String> = part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect();
-        if !mirrors.is_empty() {
-            out.line(" Registry Mirrors:");
-            mirrors.iter().for_each(|name| out.line(&format!("  {name}")));
-        }
+        out.items(" Insecure Registries:", insecure.chain(networks).collect());
+        out.items(" Registry Mirrors:", part("Mirrors").and_then(Json::as_array).into_iter().flatten().map(json_text).collect());
     }
 }
 
@@ -216,7 +203,10 @@ impl LineWriter<'_> {
     }
 
     fn list(&mut self, title: &str, key: &str) {
-        let items: Vec<String> = self.json.get(key).and_then(Json::as_array).into_iter().flatten().map(json_text).collect();
+        self.items(title, self.json.get(key).and_then(Json::as_array).into_iter().flatten().map(json_text).collect());
+    }
+
+    fn items(&mut self, title: &str, items: Vec<String>) {
         if !items.is_empty() {
             self.line(title);
             items.iter().for_each(|item| self.line(&format!("  {item}")));

@@ -10,13 +10,13 @@ mod reference;
 mod version;
 
 pub(crate) use events::{EventsArgs, events};
-pub(crate) use generated::{CompletionArgs, ManArgs, completion, man};
+pub(crate) use generated::{completion, man};
 pub(crate) use info::info;
 pub(crate) use reference::render_reference;
 pub(crate) use version::version;
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::CliResult;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -25,7 +25,7 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) enum SystemCommand {
     /// Proxy the stdio stream to the daemon connection. Should not be invoked manually
     #[command(hide = true, override_usage = " ")]
-    DialStdio(DialStdioArgs),
+    DialStdio(PositionalArgs),
     /// Get real time events from the server
     #[command(override_usage = "[OPTIONS]")]
     Events(EventsArgs),
@@ -38,12 +38,6 @@ pub(crate) enum SystemCommand {
     /// Remove unused data
     #[command(override_usage = "[OPTIONS]")]
     Prune(prune::PruneArgs),
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct DialStdioArgs {
-    #[arg(hide = true)]
-    args: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]

@@ -12,11 +12,8 @@ use swarm_template::{Functions, List, ObjectKind, Struct, Template, Value, clien
 /// Prints the CLI's version even if the daemon is unreachable.
 pub(crate) async fn version(args: &FormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let template = match args.format.as_deref().filter(|format| !format.is_empty()) {
-        None => None,
-        Some("json") => Some("{{json .}}"),
-        Some(format) => Some(format),
-    };
+    let template = args.format.as_deref().filter(|format| !format.is_empty());
+    let template = template.map(|format| if format == "json" { "{{json .}}" } else { format });
     let functions: Functions = client_functions();
     let template = template
         .map(|text| Template::parse_named("version", text, &functions))
@@ -127,8 +124,7 @@ fn pretty(context: &str, api_version: &str, server: Option<&Json>) -> String {
     for component in server.get("Components").and_then(Json::as_array).into_iter().flatten() {
         let name = text(component, "Name");
         has_engine |= name == "Engine";
-        let nothing = Json::Null;
-        let details = component.get("Details").unwrap_or(&nothing);
+        let details = &component["Details"];
         let _ = writeln!(out, " {name}:");
         row(&mut out, 2, "Version", text(component, "Version"));
         if name == "Engine" {

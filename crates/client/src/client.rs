@@ -2,9 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
 use http::{HeaderMap, Method, Request, Uri};
@@ -30,8 +28,6 @@ pub struct ClientOptions {
     pub version: Option<ApiVersion>,
     /// Headers to send with every request, such as those of `config.json`.
     pub headers: Vec<(String, String)>,
-    /// Defaults to `swarm/<version>`.
-    pub user_agent: Option<String>,
 }
 
 /// A client of one endpoint. Clones share its connections.
@@ -48,15 +44,13 @@ struct Inner {
     pool: PoolClient<Connector, RequestBody>,
 }
 
-type Connector = BoxCloneSyncService<Uri, PoolIo, ConnectError>;
+type Connector = BoxCloneSyncService<Uri, TokioIo<Connection>, ConnectError>;
 
 /// The response headers of `/_ping`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ping {
     /// The newest API version that the daemon supports.
     pub api_version: Option<ApiVersion>,
-    pub os_type: String,
-    pub experimental: bool,
     /// `inactive`, `pending`, `error`, `locked`, `active/manager` or `active/worker`. Empty if the header is absent.
     pub swarm: String,
 }
@@ -72,7 +66,7 @@ impl Client {
         let target = endpoint.clone();
         let connector = tower::service_fn(move |_: Uri| {
             let target = target.clone();
-            async move { dial(&target).await.map(|connection| PoolIo(TokioIo::new(connection))) }
+            async move { dial(&target).await.map(TokioIo::new) }
         });
         let mut headers: HeaderMap = options
             .headers
@@ -82,17 +76,9 @@ impl Client {
                 Some((name, HeaderValue::from_str(value).ok()?))
             })
             .collect();
-        let user_agent = options
-            .user_agent
-            .and_then(|name| HeaderValue::from_str(&name).ok())
-            .unwrap_or(HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION"))));
-        headers.insert(USER_AGENT, user_agent);
+        headers.insert(USER_AGENT, HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION"))));
         let pool = PoolClient::builder(TokioExecutor::new()).build(BoxCloneSyncService::new(connector));
         Client { inner: Arc::new(Inner { endpoint, headers, pinned: options.version, negotiated: OnceCell::new(), pool }) }
-    }
-
-    pub fn endpoint(&self) -> &Endpoint {
-        &self.inner.endpoint
     }
 
     /// Returns the pinned API version, or else the newest that both sides support. A successful negotiation is cached.
@@ -222,40 +208,12 @@ impl fmt::Debug for Client {
 impl Ping {
     fn from_headers(headers: &HeaderMap) -> Ping {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        Ping {
-            api_version: text("Api-Version").and_then(|version| version.parse().ok()),
-            os_type: text("Ostype").unwrap_or_default().into(),
-            experimental: text("Docker-Experimental") == Some("true"),
-            swarm: text("Swarm").unwrap_or_default().into(),
-        }
+        Ping { api_version: text("Api-Version").and_then(|version| version.parse().ok()), swarm: text("Swarm").unwrap_or_default().into() }
     }
 }
 
-/// Adapts a connection to hyper-util's pool.
-struct PoolIo(TokioIo<Connection>);
-
-impl PoolConnection for PoolIo {
+impl PoolConnection for Connection {
     fn connected(&self) -> Connected {
         Connected::new()
-    }
-}
-
-impl hyper::rt::Read for PoolIo {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: hyper::rt::ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl hyper::rt::Write for PoolIo {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

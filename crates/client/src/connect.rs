@@ -2,14 +2,12 @@
 
 use std::io;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustls::CertificateError;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -22,12 +20,13 @@ use crate::tls::TlsMaterial;
 /// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant daemon needs less than a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// The transport of a [`Connection`]: a socket, a TLS session or an ssh process.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 /// A raw connection to a daemon. Shutdown closes only the write half.
-pub struct Connection(Box<dyn Stream>);
+pub type Connection = Box<dyn ByteStream>;
 
 /// Connects to `endpoint` without sending a request.
 pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
@@ -36,13 +35,13 @@ pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
         Transport::Unix { path } => unix(path, name).await,
         Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), name).await,
         Transport::Ssh(target) => {
-            SshStream::spawn(target).map(Connection::new).map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })
+            Ok(Box::new(SshStream::spawn(target).map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?))
         }
     }
 }
 
 async fn unix(path: &Path, endpoint: String) -> Result<Connection, ConnectError> {
-    with_connect_timeout(UnixStream::connect(path)).await.map(Connection::new).map_err(|source| {
+    with_connect_timeout(UnixStream::connect(path)).await.map(|stream| Box::new(stream) as Connection).map_err(|source| {
         let source = Arc::new(source);
         match source.kind() {
             io::ErrorKind::PermissionDenied => ConnectError::Permission { endpoint, source },
@@ -66,21 +65,18 @@ async fn tcp(host: &str, port: u16, tls: Option<&TlsMaterial>, endpoint: String)
     let dial_error = |source| ConnectError::Dial { endpoint: endpoint.clone(), source: Arc::new(source) };
     stream.set_nodelay(true).map_err(dial_error)?;
     let Some(config) = config else {
-        return Ok(Connection::new(stream));
+        return Ok(Box::new(stream));
     };
     let handshake_error = |reason: String| ConnectError::Handshake { endpoint: endpoint.clone(), reason };
     let name = ServerName::try_from(host.to_string()).map_err(|error| handshake_error(error.to_string()))?;
     let stream = with_connect_timeout(TlsConnector::from(config).connect(name, stream))
         .await
         .map_err(|error| handshake_error(tls_reason(&error)))?;
-    Ok(Connection::new(stream))
+    Ok(Box::new(stream))
 }
 
 async fn with_connect_timeout<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    match timeout(CONNECT_TIMEOUT, connecting).await {
-        Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
-    }
+    timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }
 
 /// Describes a TLS error with Docker's messages.
@@ -124,36 +120,4 @@ pub(crate) fn find_tls_error<'e>(error: &'e (dyn std::error::Error + 'static)) -
         };
     }
     None
-}
-
-impl Connection {
-    fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Connection {
-        Connection(Box::new(stream))
-    }
-}
-
-impl std::fmt::Debug for Connection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Connection")
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
 }

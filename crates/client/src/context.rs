@@ -10,11 +10,6 @@ use sha2::{Digest, Sha256};
 use crate::endpoint::{Endpoint, EndpointError};
 use crate::tls::{TlsError, TlsMaterial, go_reason};
 
-#[derive(Clone, Debug)]
-pub struct ContextStore {
-    root: PathBuf,
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
     #[error("context \"{name}\": context not found: open {}: {}", path.display(), go_reason(source))]
@@ -51,44 +46,37 @@ struct Endpoints {
     docker: Option<DockerEndpoint>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[derive(Default)]
 struct DockerEndpoint {
     host: String,
     #[serde(rename = "SkipTLSVerify")]
     skip_tls_verify: bool,
 }
 
-impl ContextStore {
-    pub fn new(config_dir: &Path) -> ContextStore {
-        ContextStore { root: config_dir.join("contexts") }
-    }
+pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, ContextError> {
+    let root = config_dir.join("contexts");
+    let id = context_dir(name);
+    let path = root.join("meta").join(&id).join("meta.json");
+    let text = fs::read(&path).map_err(|source| ContextError::NotFound { name: name.into(), path: path.clone(), source })?;
+    let metadata: Metadata = serde_json::from_slice(&text).map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
+    let docker = metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
 
-    /// Returns the endpoint of the context `name`.
-    pub fn endpoint(&self, name: &str) -> Result<Endpoint, ContextError> {
-        let id = context_dir(name);
-        let path = self.root.join("meta").join(&id).join("meta.json");
-        let text = fs::read(&path).map_err(|source| ContextError::NotFound { name: name.into(), path: path.clone(), source })?;
-        let metadata: Metadata = serde_json::from_slice(&text).map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
-        let docker = metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
-
-        let files = self.root.join("tls").join(&id).join("docker");
-        let file = |file: &str| Some(files.join(file)).filter(|path| path.exists());
-        let ca = file("ca.pem");
-        let cert = file("cert.pem");
-        let key = file("key.pem");
-        let has_files = ca.is_some() || cert.is_some() || key.is_some();
-        let tls = if has_files || docker.skip_tls_verify {
-            let mut material = TlsMaterial::read(ca.as_deref(), cert.as_deref(), key.as_deref())?;
-            material.skip_verify = docker.skip_tls_verify;
-            // Without certificate files, `SkipTLSVerify` applies only to `https://` hosts.
-            (has_files || docker.host.starts_with("https://")).then_some(material)
-        } else {
-            None
-        };
-        Ok(Endpoint::parse(&docker.host, tls)?)
-    }
+    let files = root.join("tls").join(&id).join("docker");
+    let file = |file: &str| Some(files.join(file)).filter(|path| path.exists());
+    let ca = file("ca.pem");
+    let cert = file("cert.pem");
+    let key = file("key.pem");
+    let has_files = ca.is_some() || cert.is_some() || key.is_some();
+    let tls = if has_files || docker.skip_tls_verify {
+        let mut material = TlsMaterial::read(ca.as_deref(), cert.as_deref(), key.as_deref())?;
+        material.skip_verify = docker.skip_tls_verify;
+        // Without certificate files, `SkipTLSVerify` applies only to `https://` hosts.
+        (has_files || docker.host.starts_with("https://")).then_some(material)
+    } else {
+        None
+    };
+    Ok(Endpoint::parse(&docker.host, tls)?)
 }
 
 fn context_dir(name: &str) -> String {

@@ -73,10 +73,7 @@ impl Endpoint {
     /// `tls` applies only to TCP. `https` always uses TLS, and `http` never does.
     pub fn parse(address: &str, tls: Option<TlsMaterial>) -> Result<Endpoint, EndpointError> {
         let address = address.trim();
-        let (scheme, rest) = match address.split_once("://") {
-            Some((scheme, rest)) => (scheme, rest),
-            None => ("tcp", address),
-        };
+        let (scheme, rest) = address.split_once("://").unwrap_or(("tcp", address));
         match scheme {
             "unix" => unix(rest),
             "tcp" if address.is_empty() => Ok(Endpoint::local()),
@@ -144,17 +141,14 @@ fn tcp(address: &str, rest: &str, tls: Option<TlsMaterial>, default_port: u16) -
     if rest.contains("://") {
         return Err(EndpointError::Scheme { expected: "tcp", address: rest.into() });
     }
-    let (authority, base_path) = match rest.find('/') {
-        Some(at) => (&rest[..at], rest[at..].trim_end_matches('/')),
-        None => (rest, ""),
-    };
+    let (authority, base_path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (host, port) = split_port(authority).ok_or_else(|| EndpointError::Format { address: address.into() })?;
     let port = match port {
         "" => default_port,
         port => port.parse().map_err(|_| EndpointError::Port { address: address.into(), port: format!(":{port}") })?,
     };
     let host = if host.is_empty() { "localhost" } else { host };
-    Ok(Endpoint { transport: Transport::Tcp { host: host.into(), port, tls }, base_path: base_path.into() })
+    Ok(Endpoint { transport: Transport::Tcp { host: host.into(), port, tls }, base_path: base_path.trim_end_matches('/').into() })
 }
 
 /// Returns the host without brackets, and the port, which may be empty.
@@ -181,10 +175,7 @@ fn ssh(rest: &str) -> Result<Endpoint, EndpointError> {
     if let Some((_, query)) = rest.split_once('?') {
         return Err(invalid(format!("query parameters are not allowed: {query:?}")));
     }
-    let (authority, socket) = match rest.find('/') {
-        Some(at) => (&rest[..at], &rest[at..]),
-        None => (rest, ""),
-    };
+    let (authority, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (user, authority) = match authority.rsplit_once('@') {
         Some((user, authority)) => (Some(user), authority),
         None => (None, authority),

@@ -19,12 +19,12 @@ mod tls;
 
 pub use client::{Client, ClientOptions, NEWEST_API_VERSION, Ping};
 pub use config::{ConfigError, ConfigFile, config_dir};
-pub use connect::{Connection, dial};
-pub use context::{ContextError, ContextStore};
+pub use connect::{ByteStream, Connection, dial};
+pub use context::ContextError;
 pub use endpoint::{DEFAULT_SOCKET, Endpoint, EndpointError, SshTarget, Transport};
 pub use error::{ApiError, ClientError, ConnectError};
 pub use request::RequestBuilder;
-pub use resolve::{ConnectFlags, Environment, ResolveError, resolve};
+pub use resolve::{ConnectFlags, Environment, ResolveError, context_name, resolve};
 pub use response::{BodyStream, Response, Upgraded};
 pub use swarm_types::ApiVersion;
-pub use tls::{TlsError, TlsMaterial};
+pub use tls::{TlsError, TlsMaterial, go_reason};

@@ -111,9 +111,25 @@ impl RequestBuilder {
     }
 
     /// Sends the request and waits for the response head. An error response becomes [`ClientError::Api`].
-    pub async fn send(self) -> Result<Response, ClientError> {
-        let response = self.send_unchecked().await?;
-        response.error_for_status().await
+    pub async fn send(mut self) -> Result<Response, ClientError> {
+        if let Some(build_error) = self.build_error.take() {
+            return Err(build_error);
+        }
+        let mut path = String::new();
+        if !self.unversioned {
+            let _ = write!(path, "/v{}", self.client.version().await?);
+        }
+        path.push_str(&self.path);
+        if !self.query.is_empty() {
+            path.push('?');
+            path.push_str(&self.query);
+        }
+        let takes_body = matches!(self.method, Method::POST | Method::PUT);
+        if takes_body && !self.headers.contains_key(CONTENT_TYPE) {
+            // The docker CLI sends this type for an empty body.
+            self.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        }
+        self.client.exchange(self.method, &path, self.headers, self.body).await?.error_for_status().await
     }
 
     /// Sends the request and decodes the JSON response.
@@ -134,26 +150,5 @@ impl RequestBuilder {
             return Err(ClientError::NotUpgraded { protocol: protocol.into(), status: response.status() });
         }
         response.into_upgraded().await
-    }
-
-    pub(crate) async fn send_unchecked(mut self) -> Result<Response, ClientError> {
-        if let Some(build_error) = self.build_error.take() {
-            return Err(build_error);
-        }
-        let mut path = String::new();
-        if !self.unversioned {
-            let _ = write!(path, "/v{}", self.client.version().await?);
-        }
-        path.push_str(&self.path);
-        if !self.query.is_empty() {
-            path.push('?');
-            path.push_str(&self.query);
-        }
-        let takes_body = matches!(self.method, Method::POST | Method::PUT);
-        if takes_body && !self.headers.contains_key(CONTENT_TYPE) {
-            // The docker CLI sends this type for an empty body.
-            self.headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        }
-        self.client.exchange(self.method, &path, self.headers, self.body).await
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::config::ConfigFile;
-use crate::context::{ContextError, ContextStore};
+use crate::context::{ContextError, read_endpoint};
 use crate::endpoint::{Endpoint, EndpointError};
 use crate::tls::{TlsError, TlsMaterial};
 
@@ -74,21 +74,12 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
     if flags.context.is_some() && !flags.hosts.is_empty() {
         return Err(ResolveError::Conflict);
     }
-    let host_variable = environment.get("SWARM_HOST").or_else(|| environment.get("DOCKER_HOST"));
-    let context = match &flags.context {
-        Some(context) => context.as_str(),
-        None if !flags.hosts.is_empty() || host_variable.is_some() => DEFAULT_CONTEXT,
-        None => match environment.get("DOCKER_CONTEXT") {
-            Some(context) => context,
-            None if config.current_context.is_empty() => DEFAULT_CONTEXT,
-            None => &config.current_context,
-        },
-    };
+    let context = context_name(flags, environment, config);
     if context != DEFAULT_CONTEXT {
-        return Ok(ContextStore::new(config_dir).endpoint(context)?);
+        return Ok(read_endpoint(config_dir, context)?);
     }
     let host = match flags.hosts.as_slice() {
-        [] => host_variable.unwrap_or(""),
+        [] => host_variable(environment).unwrap_or(""),
         [host] => host,
         _ => return Err(ResolveError::MultipleHosts),
     };
@@ -99,6 +90,20 @@ pub fn resolve(flags: &ConnectFlags, environment: &Environment, config: &ConfigF
     Ok(Endpoint::parse(host, tls)?)
 }
 
+/// Returns the name of the context that [`resolve`] selects.
+pub fn context_name<'a>(flags: &'a ConnectFlags, environment: &'a Environment, config: &'a ConfigFile) -> &'a str {
+    let current = Some(config.current_context.as_str()).filter(|name| !name.is_empty());
+    match &flags.context {
+        Some(name) => name,
+        None if !flags.hosts.is_empty() || host_variable(environment).is_some() => DEFAULT_CONTEXT,
+        None => environment.get("DOCKER_CONTEXT").or(current).unwrap_or(DEFAULT_CONTEXT),
+    }
+}
+
+fn host_variable(environment: &Environment) -> Option<&str> {
+    environment.get("SWARM_HOST").or_else(|| environment.get("DOCKER_HOST"))
+}
+
 /// Loads the certificates if a flag, `DOCKER_TLS_VERIFY` or `DOCKER_TLS` enables TLS.
 fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Path) -> Result<Option<TlsMaterial>, TlsError> {
     let verify = flags.tls_verify.unwrap_or(environment.get("DOCKER_TLS_VERIFY").is_some());
@@ -106,10 +111,7 @@ fn tls_material(flags: &ConnectFlags, environment: &Environment, config_dir: &Pa
     if !enabled && !verify {
         return Ok(None);
     }
-    let dir = match environment.get("DOCKER_CERT_PATH") {
-        Some(dir) => Path::new(dir),
-        None => config_dir,
-    };
+    let dir = environment.get("DOCKER_CERT_PATH").map_or(config_dir, Path::new);
     let default = |file: &str| dir.join(file);
     let ca = flags.tls_ca_cert.clone().unwrap_or_else(|| default("ca.pem"));
     // A client certificate must exist only if a flag names it.

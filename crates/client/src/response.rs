@@ -1,15 +1,13 @@
 //! Reads response bodies and decodes error responses.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::stream::{BoxStream, TryStreamExt};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +16,9 @@ use crate::error::{ApiError, ClientError};
 
 /// The raw byte stream after an HTTP upgrade.
 pub type Upgraded = TokioIo<hyper::upgrade::Upgraded>;
+
+/// The chunks of a response body, without its trailers.
+pub type BodyStream = BoxStream<'static, Result<Bytes, ClientError>>;
 
 /// Far above any real error message. A larger error body fails with [`ClientError::Body`].
 const ERROR_BYTES_MAX: usize = 1 << 20;
@@ -66,7 +67,7 @@ impl Response {
 
     /// Streams the body, for logs and events. Dropping the stream closes the connection.
     pub fn stream(self) -> BodyStream {
-        BodyStream { body: self.response.into_body() }
+        Box::pin(self.response.into_body().into_data_stream().map_err(|error| body_error(&error)))
     }
 
     /// Converts an error status into an error with the daemon's message.
@@ -118,29 +119,4 @@ fn body_error(error: &hyper::Error) -> ClientError {
         return ClientError::Truncated;
     }
     ClientError::Body { reason: source.map_or_else(|| error.to_string(), ToString::to_string) }
-}
-
-/// The chunks of a response body.
-#[derive(Debug)]
-pub struct BodyStream {
-    body: Incoming,
-}
-
-impl Stream for BodyStream {
-    type Item = Result<Bytes, ClientError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-                None => return Poll::Ready(None),
-                Some(Err(error)) => return Poll::Ready(Some(Err(body_error(&error)))),
-                Some(Ok(frame)) => {
-                    // Trailers are ignored.
-                    if let Ok(data) = frame.into_data() {
-                        return Poll::Ready(Some(Ok(data)));
-                    }
-                }
-            }
-        }
-    }
 }

@@ -41,7 +41,7 @@ pub enum TlsError {
 }
 
 /// Describes an I/O error with Go's wording.
-pub(crate) fn go_reason(error: &io::Error) -> String {
+pub fn go_reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".into(),
         io::ErrorKind::PermissionDenied => "permission denied".into(),

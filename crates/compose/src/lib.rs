@@ -29,6 +29,6 @@ pub use error::ComposeError;
 pub use interpolate::Lookup;
 pub use load::{Source, load};
 pub use options::{LoadOptions, ReadFile};
-pub use project::Project;
+pub use project::{Project, clean_path};
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, StackNetwork, StackService};
 pub use words::split_words;

@@ -64,7 +64,7 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
         expand_items(node, |node| Ok(vec![if has_variable(node) { node.value.clone() } else { volume::to_long_syntax(node)? }]))
     })?;
     for key in ["secrets", "configs"] {
-        change(path, map, key, |node| expand_items(node, |node| Ok(vec![source(node)?])))?;
+        change(path, map, key, |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
     }
     if let Some(Value::Mapping(health)) = map.get_mut("healthcheck").map(untagged) {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
@@ -129,11 +129,8 @@ fn env_files(node: &Node<'_>) -> Result<Value> {
     let long = |node: &Node<'_>| {
         if node.value.is_mapping() {
             node.check_keys(&["path", "required", "format"])?;
-            return Ok(node.value.clone());
         }
-        let mut map = Mapping::new();
-        map.insert("path".into(), node.text()?.into());
-        Ok(map.into())
+        to_mapping(node, "path")
     };
     match node.value {
         Value::Sequence(_) => Ok(Value::Sequence(node.items()?.iter().map(long).collect::<Result<_>>()?)),
@@ -150,14 +147,12 @@ fn networks(node: &Node<'_>) -> Result<Value> {
     Ok(node.value.clone())
 }
 
-/// Returns the long form of a secret or config reference.
-fn source(node: &Node<'_>) -> Result<Value> {
+/// Turns a string into a map with the single entry `key`. Returns a map unchanged.
+fn to_mapping(node: &Node<'_>, key: &str) -> Result<Value> {
     if node.value.is_mapping() {
         return Ok(node.value.clone());
     }
-    let mut map = Mapping::new();
-    map.insert("source".into(), node.text()?.into());
-    Ok(map.into())
+    Ok(Mapping::from_iter([(key.into(), node.text()?.into())]).into())
 }
 
 /// Expands each item of a list into one or more items.

@@ -54,7 +54,7 @@ impl Project {
 }
 
 /// Resolves `.` and `..` lexically.
-pub(crate) fn clean_path(path: &Path) -> PathBuf {
+pub fn clean_path(path: &Path) -> PathBuf {
     let mut clean_path = PathBuf::new();
     for part in path.components() {
         match part {

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use swarm_types::GenericResource;
 
 pub(crate) fn check_format(text: &str) -> Result<String, String> {
-    match text.contains('=') {
-        true => Ok(text.to_owned()),
-        false => Err(format!("invalid generic-resource format `{text}` expected `name=value`")),
-    }
+    if text.contains('=') { Ok(text.to_owned()) } else { Err(format!("invalid generic-resource format `{text}` expected `name=value`")) }
 }
 
 /// Parses discrete resources. A service cannot reserve named resources.

@@ -80,27 +80,12 @@ fn set(mount: &mut Mount, field: &str, key: &str, value: Option<&str>) -> Result
     Ok(())
 }
 
-/// Resolves a relative path against the CLI's working directory, not the daemon's.
+/// Resolves a relative path against the CLI's working directory, not the daemon's. The path need not exist on this host.
 fn source(text: &str) -> String {
     if !text.starts_with('.') {
         return text.to_owned();
     }
-    std::path::absolute(text).map_or_else(|_| text.to_owned(), |path| clean(&path))
-}
-
-/// Resolves `.` and `..` lexically, because the path need not exist on this host.
-fn clean(path: &std::path::Path) -> String {
-    let mut clean = std::path::PathBuf::new();
-    for part in path.components() {
-        match part {
-            std::path::Component::CurDir => {}
-            std::path::Component::ParentDir => {
-                clean.pop();
-            }
-            part => clean.push(part),
-        }
-    }
-    clean.to_string_lossy().into_owned()
+    std::path::absolute(text).map_or_else(|_| text.to_owned(), |path| swarm_compose::clean_path(&path).to_string_lossy().into_owned())
 }
 
 fn boolean(key: &str, text: &str) -> Result<bool, String> {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::str::FromStr;
-use swarm_types::{FailureAction, InvalidWord, Nanos, PlacementPreference, SpreadOver, Ulimit};
+use swarm_types::{FailureAction, InvalidWord, Labels, Nanos, PlacementPreference, SpreadOver, Ulimit};
 
 pub(crate) use super::mount::mount;
 pub(crate) use super::network::network;
@@ -69,6 +69,11 @@ pub(crate) fn env(text: &str) -> Result<String, String> {
         return Err(format!("invalid environment variable: {text}"));
     }
     Ok(text.to_owned())
+}
+
+/// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
+pub(crate) fn pairs(texts: &[String]) -> Labels {
+    texts.iter().map(|text| text.split_once('=').unwrap_or((text, ""))).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// Returns an IP address in canonical form.

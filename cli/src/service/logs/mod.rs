@@ -6,14 +6,12 @@ pub(super) mod stream;
 use crate::cli::Cli;
 use crate::command_line::values::boolean;
 use crate::error::{CliError, CliResult};
-use crate::output::unless_stdout_closed;
+use crate::output::{unless_stdout_closed, write_bytes};
 use crate::query::{Filters, escape};
 use crate::times;
 use futures_util::StreamExt as _;
 use prefix::PrefixCache;
-use std::io::Write as _;
 use stream::{Frame, FrameDecoder, LogLine};
-use swarm_engine_api::{DecodeError, decode_response};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -81,9 +79,7 @@ pub(super) async fn logs(flags: &LogsFlags, target: &str, cli: &Cli) -> CliResul
     let mut chunks = cli.api.get_stream(&Filters::default().url(&target.path, &parameters)).await?;
     if target.has_tty {
         while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
-            let mut out = std::io::stdout().lock();
-            out.write_all(&chunk?)?;
-            out.flush()?;
+            write_bytes(false, &chunk?)?;
         }
         return Ok(());
     }
@@ -129,19 +125,16 @@ fn has_tty(template: &TaskSpec) -> bool {
 }
 
 async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
-    let unreadable = |error: DecodeError| CliError::new(format!("Error reading JSON: {error}"));
     let path = format!("/services/{}", escape(word));
-    if let Some(text) = cli.api.find_text(&path).await? {
-        let service: Service = decode_response(text.as_bytes()).map_err(unreadable)?;
+    if let Some(service) = cli.api.find::<Service>(&path).await? {
         let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
         let slot_width = replicas.map_or(1, |replicas| replicas.to_string().len());
         return Ok(LogTarget { path: format!("{path}/logs"), slot_width, has_tty: has_tty(&service.spec.task_template) });
     }
     let path = format!("/tasks/{}", escape(word));
-    let Some(text) = cli.api.find_text(&path).await? else {
+    let Some(task) = cli.api.find::<Task>(&path).await? else {
         return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await)));
     };
-    let task: Task = decode_response(text.as_bytes()).map_err(unreadable)?;
     Ok(LogTarget { path: format!("{path}/logs"), slot_width: task.slot.to_string().len(), has_tty: has_tty(&task.spec) })
 }
 
@@ -164,13 +157,7 @@ impl Printer {
     }
 
     fn flush(&mut self) -> CliResult {
-        if self.to_stderr {
-            std::io::stderr().lock().write_all(&self.buffer)?;
-        } else {
-            let mut out = std::io::stdout().lock();
-            out.write_all(&self.buffer)?;
-            out.flush()?;
-        }
+        write_bytes(self.to_stderr, &self.buffer)?;
         self.buffer.clear();
         Ok(())
     }

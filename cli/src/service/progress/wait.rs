@@ -8,6 +8,7 @@ use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
 use crate::query::{Filters, escape};
+use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
 use crate::wording::task_in_update_message;
 use std::collections::BTreeSet;
@@ -29,10 +30,14 @@ enum WaitOutcome {
     Interrupted,
 }
 
-/// Waits until the service has converged, and displays progress unless `quiet`. Fails if the update is paused or tasks keep failing.
+/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused or tasks keep failing.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
-pub(crate) async fn wait(name: &str, quiet: bool, cli: &Cli) -> CliResult {
+pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
+    if flags.detach.detach.unwrap_or_default() {
+        return Ok(());
+    }
+    let quiet = flags.quiet.unwrap_or_default();
     ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli).run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
 }
 
@@ -53,7 +58,6 @@ pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &C
     CliError::join(failures)
 }
 
-/// The wait for one service.
 struct ServiceWait<'a> {
     name: &'a str,
     cli: &'a Cli,

@@ -1,15 +1,17 @@
 //! Builds the spec of a new service from the flags of `service create`.
 
-use super::fields::{default_restart_policy, host_lines, pairs};
+use super::fields::host_lines;
+use super::merge;
 use crate::error::{CliError, CliResult};
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic_resource;
+use crate::service::flags::parse::pairs;
 use crate::service::flags::port::Ports;
-use crate::service::flags::{CreateFlags, HealthFlags, PolicyValues, ResourceFlags, RestartFlags};
+use crate::service::flags::{CreateFlags, HealthFlags, PolicyValues};
 use swarm_types::capabilities;
 use swarm_types::{
-    ContainerSpec, DnsConfig, Driver, EndpointSpec, GlobalJob, GlobalService, HealthConfig, Limits, Placement, PortConfig, ReplicatedJob,
-    ReplicatedService, ResourceRequirements, Resources, RestartPolicy, ServiceMode, ServiceSpec, TaskSpec, Ulimit,
+    ContainerSpec, DnsConfig, EndpointSpec, GlobalJob, GlobalService, HealthConfig, Limits, Placement, PortConfig, ReplicatedJob,
+    ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec, TaskSpec, Ulimit,
 };
 
 pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: Lookup<'_>) -> CliResult<ServiceSpec> {
@@ -22,24 +24,27 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     PolicyValues::from(&flags.rollback_policy).merge(&mut rollback_config);
     let mode = mode(flags)?;
     reject_update_config_for_jobs(&mode, update_config.is_some() || rollback_config.is_some())?;
+    let reservations = Resources { generic_resources: generic_resource::parse(&flags.generic_resource)?, ..Resources::default() };
+    let mut task = TaskSpec {
+        container_spec: Some(container),
+        resources: Some(ResourceRequirements { limits: Some(Limits::default()), reservations: Some(reservations), ..Default::default() }),
+        placement: Some(Placement {
+            constraints: flags.constraint.clone(),
+            preferences: flags.placement_pref.clone(),
+            max_replicas: service.replicas_max_per_node.unwrap_or_default(),
+            platforms: Vec::new(),
+        }),
+        networks: flags.network.clone(),
+        ..TaskSpec::default()
+    };
+    merge::resources(&flags.resources, &mut task);
+    merge::restart_policy(&flags.restart, &mut task);
+    merge::log_driver(&flags.container, &mut task, lookup);
     Ok(ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
         labels: pairs(&flags.label),
         mode,
-        task_template: TaskSpec {
-            container_spec: Some(container),
-            resources: Some(resources(&flags.resources, &flags.generic_resource)?),
-            restart_policy: restart_policy(&flags.restart),
-            placement: Some(Placement {
-                constraints: flags.constraint.clone(),
-                preferences: flags.placement_pref.clone(),
-                max_replicas: service.replicas_max_per_node.unwrap_or_default(),
-                platforms: Vec::new(),
-            }),
-            log_driver: log_driver(flags, lookup),
-            networks: flags.network.clone(),
-            ..TaskSpec::default()
-        },
+        task_template: task,
         endpoint_spec: Some(EndpointSpec { mode: Some(endpoint_mode), ports: ports(&flags.publish) }),
         update_config,
         rollback_config,
@@ -147,40 +152,4 @@ fn health(flags: &HealthFlags) -> CliResult<Option<HealthConfig>> {
         start_interval: flags.health_start_interval.unwrap_or_default(),
         retries: flags.health_retries.unwrap_or_default(),
     }))
-}
-
-fn resources(flags: &ResourceFlags, generic_resource: &[String]) -> CliResult<ResourceRequirements> {
-    Ok(ResourceRequirements {
-        limits: Some(Limits {
-            nano_cpus: flags.limit_cpu.unwrap_or_default(),
-            memory_bytes: flags.limit_memory.unwrap_or_default(),
-            pids: flags.limit_pids.unwrap_or_default(),
-            ..Limits::default()
-        }),
-        reservations: Some(Resources {
-            nano_cpus: flags.reserve_cpu.unwrap_or_default(),
-            memory_bytes: flags.reserve_memory.unwrap_or_default(),
-            generic_resources: generic_resource::parse(generic_resource)?,
-        }),
-        swap_bytes: flags.memory_swap,
-        memory_swappiness: flags.memory_swappiness,
-    })
-}
-
-fn restart_policy(flags: &RestartFlags) -> Option<RestartPolicy> {
-    let RestartFlags { restart_condition, restart_delay, restart_max_attempts, restart_window } = flags;
-    let given = restart_condition.is_some() || restart_delay.is_some() || restart_max_attempts.is_some() || restart_window.is_some();
-    let defaults = default_restart_policy();
-    given.then(|| RestartPolicy {
-        condition: restart_condition.unwrap_or(defaults.condition),
-        delay: restart_delay.or(defaults.delay),
-        max_attempts: restart_max_attempts.or(defaults.max_attempts),
-        window: restart_window.or(defaults.window),
-    })
-}
-
-fn log_driver(flags: &CreateFlags, lookup: Lookup<'_>) -> Option<Driver> {
-    let name = flags.container.log_driver.as_deref().filter(|name| !name.is_empty())?;
-    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
-    Some(Driver { name: name.to_owned(), options: pairs(&options) })
 }

@@ -1,6 +1,5 @@
 //! Converts flag values to spec fields, for both `service create` and `service update`.
 
-use std::collections::BTreeMap;
 use swarm_types::{Nanos, RestartCondition, RestartPolicy};
 
 const SECOND: Nanos = 1_000_000_000;
@@ -8,17 +7,6 @@ const SECOND: Nanos = 1_000_000_000;
 /// Returns the daemon's defaults, which apply when only some restart flags are set.
 pub(super) fn default_restart_policy() -> RestartPolicy {
     RestartPolicy { condition: RestartCondition::Any, delay: Some(5 * SECOND), max_attempts: Some(0), window: None }
-}
-
-/// Converts `KEY=VALUE` strings to a map. A bare key has an empty value.
-pub(super) fn pairs(texts: &[String]) -> BTreeMap<String, String> {
-    texts
-        .iter()
-        .map(|text| {
-            let (key, value) = text.split_once('=').unwrap_or((text, ""));
-            (key.to_owned(), value.to_owned())
-        })
-        .collect()
 }
 
 /// Converts `NAME:IP` strings to `/etc/hosts` lines.

@@ -3,12 +3,13 @@
 //! Removals apply before additions, so one command can replace an entry. The docker CLI loses the new entry for some flags.
 
 use super::build::{ports, reject_update_config_for_jobs};
-use super::fields::{default_restart_policy, pairs, set_if_some};
+use super::fields::{default_restart_policy, set_if_some};
 use super::merge_container;
 use super::merge_lists::{merge_pairs, remove_items, without_duplicates};
 use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
-use crate::service::flags::generic_resource;
+use crate::service::flags::parse::pairs;
+use crate::service::flags::{ContainerFlags, generic_resource};
 use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
 use swarm_types::{
     ContainerSpec, Driver, EndpointSpec, Limits, Placement, PortConfig, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
@@ -28,14 +29,14 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
     rollbacks.merge(&mut spec.rollback_config);
     replicas(&flags.service, spec)?;
     endpoint(flags, spec);
-    log_driver(flags, &mut spec.task_template, lookup);
+    log_driver(&flags.container, &mut spec.task_template, lookup);
     if flags.force == Some(true) {
         spec.task_template.force_update += 1;
     }
     Ok(())
 }
 
-fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
+pub(super) fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
     let limits = flags.limit_cpu.is_some() || flags.limit_memory.is_some() || flags.limit_pids.is_some();
     let reservations = flags.reserve_cpu.is_some() || flags.reserve_memory.is_some();
     let swap = flags.memory_swap.is_some() || flags.memory_swappiness.is_some();
@@ -63,7 +64,7 @@ fn generic_resources(flags: &UpdateFlags, task: &mut TaskSpec) -> CliResult {
     generic_resource::merge(reserved, &flags.generic_resource_add, &flags.generic_resource_rm)
 }
 
-fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
+pub(super) fn restart_policy(flags: &RestartFlags, task: &mut TaskSpec) {
     let RestartFlags { restart_condition, restart_delay, restart_max_attempts, restart_window } = flags;
     if restart_condition.is_none() && restart_delay.is_none() && restart_max_attempts.is_none() && restart_window.is_none() {
         return;
@@ -143,10 +144,10 @@ fn port_text(port: &PortConfig) -> String {
 }
 
 /// Options are replaced as a whole, and only together with the driver.
-fn log_driver(flags: &UpdateFlags, task: &mut TaskSpec, lookup: Lookup<'_>) {
-    let Some(name) = flags.container.log_driver.as_deref().filter(|name| !name.is_empty()) else {
+pub(super) fn log_driver(flags: &ContainerFlags, task: &mut TaskSpec, lookup: Lookup<'_>) {
+    let Some(name) = flags.log_driver.as_deref().filter(|name| !name.is_empty()) else {
         return;
     };
-    let options: Vec<String> = flags.container.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
+    let options: Vec<String> = flags.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
 }

@@ -1,7 +1,7 @@
 //! Applies `--*-rm` and `--*-add` flags to the lists and maps of a spec.
 
-use super::fields::pairs;
 use crate::service::environment;
+use crate::service::flags::parse::pairs;
 use std::collections::BTreeMap;
 
 /// Removes keys, then adds or replaces pairs.

@@ -46,9 +46,7 @@ async fn ping_decodes_the_response_headers() {
     let server = Server::unix("1.44");
     let ping = server.client().ping().await.unwrap();
     assert_eq!(ping.api_version, Some(ApiVersion { major: 1, minor: 44 }));
-    assert_eq!(ping.os_type, "linux");
     assert_eq!(ping.swarm, "active/manager");
-    assert!(!ping.experimental);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use swarm_types::{
     UpdateOrder,
 };
 
-const KEYS: [&str; 10] = [
+pub(super) const KEYS: [&str; 10] = [
     "mode",
     "replicas",
     "endpoint_mode",
@@ -20,10 +20,6 @@ const KEYS: [&str; 10] = [
     "rollback_config",
     "max_concurrent",
 ];
-
-pub(super) fn check_keys(deploy: &Node<'_>) -> Result<()> {
-    deploy.check_keys(&KEYS)
-}
 
 /// Returns the keys under `deploy` that have no effect.
 pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {

@@ -13,11 +13,8 @@ const BIND_KEYS: [&str; 4] = ["propagation", "create_host_path", "recursive", "s
 const VOLUME_KEYS: [&str; 4] = ["nocopy", "subpath", "labels", "selinux"];
 
 pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<Mount>> {
-    let mut mounts = Vec::new();
-    for item in service.get("volumes").map_or_else(|| Ok(Vec::new()), |node| node.items())? {
-        mounts.push(mount(context, key, &item)?);
-    }
-    Ok(mounts)
+    let items = service.get("volumes").map_or_else(|| Ok(Vec::new()), |node| node.items())?;
+    items.iter().map(|item| mount(context, key, item)).collect()
 }
 
 /// Returns the mount options that have no effect.
@@ -53,10 +50,9 @@ fn mount(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<Mount
         consistency: text("consistency")?,
         ..Mount::default()
     };
-    let sections: [(&str, &[MountType]); 4] =
-        [("bind", &[MountType::Bind]), ("volume", &[MountType::Volume]), ("tmpfs", &[MountType::Tmpfs]), ("image", &[MountType::Image])];
-    for (section, kinds) in sections {
-        if node.get(section).is_some() && !kinds.contains(&kind) {
+    let sections = [("bind", MountType::Bind), ("volume", MountType::Volume), ("tmpfs", MountType::Tmpfs), ("image", MountType::Image)];
+    for (section, section_kind) in sections {
+        if node.get(section).is_some() && kind != section_kind {
             return Err(node.invalid(format!("{section} options are incompatible with type {kind}")));
         }
     }

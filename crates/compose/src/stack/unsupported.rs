@@ -134,7 +134,7 @@ pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
     let all = [SUPPORTED, IGNORED].concat();
     let tabled = DEPRECATED.iter().chain(FORBIDDEN).map(|(key, _)| *key);
     service.check_keys(&all.into_iter().chain(tabled).collect::<Vec<_>>())?;
-    service.get("deploy").map_or(Ok(()), |deploy| super::deploy::check_keys(&deploy))
+    service.get("deploy").map_or(Ok(()), |deploy| deploy.check_keys(&super::deploy::KEYS))
 }
 
 /// Checks the keys of all services.
