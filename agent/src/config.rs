@@ -4,7 +4,7 @@ use crate::backend::{Endpoint, InvalidEndpoint};
 use serde::Deserialize;
 use std::{
     io,
-    net::{IpAddr, ToSocketAddrs as _},
+    net::ToSocketAddrs as _,
     path::{Path, PathBuf},
 };
 use swarm_types::{GenericResource, Labels};
@@ -427,7 +427,7 @@ impl Config {
             Endpoint::Unix(_) => false,
             Endpoint::Tcp(authority) => {
                 let mut addresses = authority.to_socket_addrs().into_iter().flatten().peekable();
-                addresses.peek().is_none() || addresses.any(|address| !is_loopback(address.ip()))
+                addresses.peek().is_none() || addresses.any(|address| !address.ip().to_canonical().is_loopback())
             }
         };
         if self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()) {
@@ -435,10 +435,6 @@ impl Config {
         }
         self.hosts.iter().chain(&self.cluster_hosts).filter(is_exposed).collect()
     }
-}
-
-fn is_loopback(ip: IpAddr) -> bool {
-    ip.to_canonical().is_loopback()
 }
 
 #[cfg(test)]

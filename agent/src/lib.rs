@@ -10,6 +10,7 @@ pub mod config;
 pub mod membership;
 
 mod backend;
+mod blocking;
 mod engine_error;
 mod paths;
 mod socket_file;

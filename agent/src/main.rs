@@ -23,14 +23,11 @@ fn main() -> ExitCode {
     }
     let flags = Flags::parse();
     let is_clean_up = flags.clean_up;
-    let config = match flags.config() {
-        Ok(config) => config,
-        Err(error) => {
-            eprintln!("swarm-agent: {}", chain(&error));
-            return ExitCode::FAILURE;
-        }
-    };
-    outcome(if is_clean_up { daemon::clean_up(&config) } else { daemon::run(config) })
+    match flags.config() {
+        Ok(config) if is_clean_up => outcome(daemon::clean_up(&config)),
+        Ok(config) => outcome(daemon::run(config)),
+        Err(error) => outcome(Err(error)),
+    }
 }
 
 fn outcome(result: Result<(), impl std::error::Error>) -> ExitCode {

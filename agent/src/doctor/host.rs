@@ -2,6 +2,7 @@
 
 use crate::{
     backend::{self, BackendError, Endpoint},
+    blocking::run_blocking,
     chain,
     executor::Executor,
     identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
@@ -44,13 +45,13 @@ pub(super) struct HostChecks {
 
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
-        let (info, kernel, manager) = tokio::join!(self.fetch_engine_info(), blocking(check_kernel), self.fetch_manager_warnings());
+        let (info, kernel, manager) = tokio::join!(self.fetch_engine_info(), run_blocking(check_kernel), self.fetch_manager_warnings());
         let mut dirs = vec![self.state_dir.clone()];
         dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
         // The engine's directory is absent if the engine runs in another mount namespace.
-        let disks: Vec<_> = blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
+        let disks: Vec<_> = run_blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
         let manager_dir = ManagerDir::new(&self.state_dir);
-        let set_aside = blocking(move || manager_dir.check_set_aside()).await;
+        let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
         [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks, manager, set_aside].concat()
     }
 
@@ -90,15 +91,6 @@ impl HostChecks {
             }
             Err(error) => Err(failed(chain(&error))),
         }
-    }
-}
-
-pub(super) async fn blocking<T: Send + 'static>(check: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(check).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down.
-        Err(Err(_)) => std::future::pending().await,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs the checks that need a swarm, and the loop of the path monitor. The session reports their results.
 
 use super::{
-    host::{HostChecks, blocking, check_data_path_address},
+    host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
     monitor::{PathMonitor, ROUND},
     paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_transport, describe_failed, list_paths},
@@ -9,6 +9,7 @@ use super::{
     published_ports::check_published_ports,
 };
 use crate::{
+    blocking::run_blocking,
     chain,
     network::{NetworkConfig, Networks},
     session::NetworkInspector,
@@ -16,7 +17,7 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
-use swarm_protocol::{DiagnoseRequest, NetworkView};
+use swarm_protocol::DiagnoseRequest;
 use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity};
 use tokio::{
     sync::watch,
@@ -66,7 +67,7 @@ impl MemberChecks {
 
     async fn run_round(&self, monitor: &mut PathMonitor) {
         let small = |path: &PeerPath| (*path, SMALL_BYTES);
-        let mut paths = list_paths(self.node_id, &self.view());
+        let mut paths = list_paths(self.node_id, &self.networks.view());
         paths.retain(|path| path.is_used);
         let probed = monitor.plan_round(&paths);
         let replies = self.prober.exchange(&Vec::from_iter(probed.iter().map(small)), 1, ROUND).await;
@@ -103,7 +104,7 @@ impl MemberChecks {
     pub(super) async fn check_node(&self) -> Vec<Finding> {
         let data_path = async {
             let (mut findings, peers) = self.check_data_path().await;
-            let view = self.view();
+            let view = self.networks.view();
             if let Some(own) = view.nodes.get(&self.node_id) {
                 // The nodes form a ring, so each receives connections from one other.
                 let next = peers.range(own.vtep..).chain(&peers).next().copied();
@@ -143,7 +144,7 @@ impl MemberChecks {
         };
         let mut findings = check_data_path_address(address, mtu);
         let Some(mtu) = mtu else { return (findings, BTreeSet::new()) };
-        let view = self.view();
+        let view = self.networks.view();
         let packet_bytes = |transport: Transport| transport.packet_bytes_max(&view, mtu);
         let paths: Vec<_> = list_paths(self.node_id, &view).into_iter().map(|path| (path, packet_bytes(path.transport))).collect();
         let mut sizes = self.prober.probe(&paths, FIRST_ATTEMPTS).await;
@@ -164,11 +165,7 @@ impl MemberChecks {
         let mut config = self.config.clone();
         let assigned = async { config.wait_for(|config| address_in(config).is_some()).await.ok().and_then(|config| address_in(&config)) };
         let address = timeout(ADDRESS_TIMEOUT, assigned).await.ok().flatten().ok_or("the node has no data path address yet")?;
-        Ok((address, blocking(move || swarm_dataplane::observe_mtu(address)).await.map_err(|error| chain(&error))?))
-    }
-
-    fn view(&self) -> NetworkView {
-        self.config.borrow().member().map(|member| member.view.clone()).unwrap_or_default()
+        Ok((address, run_blocking(move || swarm_dataplane::observe_mtu(address)).await.map_err(|error| chain(&error))?))
     }
 
     fn path_problem(&self, transport: Transport) -> Option<String> {
@@ -187,7 +184,7 @@ impl NetworkInspector for MemberChecks {
                 return NodeDiagnosis { findings: self.check_node().await, ..NodeDiagnosis::default() };
             }
             let mut diagnosis = self.networks.diagnose(request.network).await;
-            let view = self.view();
+            let view = self.networks.view();
             for network in diagnosis.networks.iter_mut().filter(|network| network.error.is_empty()) {
                 network.error = network.id.and_then(|id| self.path_problem(Transport::of(view.tables.get(&id)?))).unwrap_or_default();
             }

@@ -139,9 +139,7 @@ impl ContainerConfig {
             registry_auth: None,
         })
     }
-}
 
-impl ContainerConfig {
     /// Returns the engine network that the container joins in addition to its cluster networks.
     #[must_use]
     pub fn extra_engine_network(&self) -> Option<&str> {

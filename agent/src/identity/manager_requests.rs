@@ -52,18 +52,17 @@ pub(super) async fn renew_expired(addr: &str, roots: &RootBundle, request: &Rene
     Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT).await?.call_json(paths::CA_RENEW_EXPIRED, request).await
 }
 
+/// Connects to a manager with this node's certificate.
+pub(crate) async fn connect(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle) -> Result<Connection, RpcError> {
+    Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT).await
+}
+
 /// Notifies a manager that this node leaves the cluster.
 pub async fn leave(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle) -> Result<(), RpcError> {
-    let mut connection =
-        Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT)
-            .await?;
-    connection.call_empty(Method::POST, paths::LEAVE).await.map(|_| ())
+    connect(addr, identity, roots).await?.call_empty(Method::POST, paths::LEAVE).await.map(|_| ())
 }
 
 /// Requests the removal of this node from the Raft membership. Only the leader accepts the request.
 pub async fn leave_raft(addr: &str, identity: Arc<LiveIdentity>, roots: &RootBundle, node_id: NodeId) -> Result<(), RpcError> {
-    let mut connection =
-        Connection::open(addr, swarm_pki::client_config(identity, roots).into(), swarm_pki::manager_server_name(), ConnectOptions::AGENT)
-            .await?;
-    connection.call_msgpack(paths::RAFT_LEAVE, &node_id).await
+    connect(addr, identity, roots).await?.call_msgpack(paths::RAFT_LEAVE, &node_id).await
 }

@@ -110,14 +110,9 @@ impl Listener {
 
     /// Accepts a connection without TLS, for a server other than the gateway. Returns `None` when `stop` is cancelled.
     pub(crate) async fn accept_plain(&self, stop: &CancellationToken) -> Option<Box<dyn ByteStream>> {
-        loop {
-            let accepted = match &self.transport {
-                Transport::Unix { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
-                Transport::Tcp { listener, .. } => accept(listener.accept(), stop).await?.map(|(stream, _)| Box::new(stream) as _),
-            };
-            if let Ok(stream) = accepted {
-                return Some(stream);
-            }
+        match &self.transport {
+            Transport::Unix { listener, .. } => Some(Box::new(accept(|| listener.accept(), stop).await?.0)),
+            Transport::Tcp { listener, .. } => Some(Box::new(accept(|| listener.accept(), stop).await?.0)),
         }
     }
 
@@ -131,26 +126,21 @@ impl Listener {
         let connections = TaskTracker::new();
         match self.transport {
             Transport::Unix { listener, file } => {
-                while let Some(stream) = accept(listener.accept(), &stop).await {
-                    if let Ok((stream, _)) = stream {
-                        let client =
-                            stream.peer_cred().map_or_else(|error| format!("unknown ({error})"), |peer| format!("uid {}", peer.uid()));
-                        connections.spawn(serve(Box::new(stream), Caller::new(client)));
-                    }
+                while let Some((stream, _)) = accept(|| listener.accept(), &stop).await {
+                    let client = stream.peer_cred().map_or_else(|error| format!("unknown ({error})"), |peer| format!("uid {}", peer.uid()));
+                    connections.spawn(serve(Box::new(stream), Caller::new(client)));
                 }
                 drop(file);
             }
             Transport::Tcp { listener, tls } => {
-                while let Some(stream) = accept(listener.accept(), &stop).await {
-                    if let Ok((stream, from)) = stream {
-                        drop(stream.set_nodelay(true));
-                        let accepted = accept_tls(stream, from.ip(), tls.clone());
-                        let serve = serve.clone();
-                        connections.spawn(async move {
-                            let Some((stream, caller)) = accepted.await else { return };
-                            serve(stream, caller).await;
-                        });
-                    }
+                while let Some((stream, from)) = accept(|| listener.accept(), &stop).await {
+                    drop(stream.set_nodelay(true));
+                    let accepted = accept_tls(stream, from.ip(), tls.clone());
+                    let serve = serve.clone();
+                    connections.spawn(async move {
+                        let Some((stream, caller)) = accepted.await else { return };
+                        serve(stream, caller).await;
+                    });
                 }
             }
         }
@@ -161,18 +151,19 @@ impl Listener {
     }
 }
 
-/// Returns `None` at shutdown. Pauses before it returns an error.
-async fn accept<T>(accepted: impl Future<Output = io::Result<T>>, stop: &CancellationToken) -> Option<io::Result<T>> {
-    // Both are cancel-safe.
-    let accepted = tokio::select! {
-        () = stop.cancelled() => return None,
-        accepted = accepted => accepted,
-    };
-    if let Err(error) = &accepted {
-        tracing::warn!(%error, "a connection could not be accepted");
+/// Returns `None` at shutdown. Pauses and retries after an error.
+async fn accept<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F, stop: &CancellationToken) -> Option<T> {
+    loop {
+        // Both are cancel-safe.
+        tokio::select! {
+            () = stop.cancelled() => return None,
+            accepted = attempt() => match accepted {
+                Ok(accepted) => return Some(accepted),
+                Err(error) => tracing::warn!(%error, "a connection could not be accepted"),
+            },
+        }
         sleep(ACCEPT_PAUSE).await;
     }
-    Some(accepted)
 }
 
 /// Names the caller by its address, and by the subject of its certificate. Returns `None` after a failed handshake.
@@ -214,10 +205,7 @@ fn bind_unix(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     let mut name = path.file_name().ok_or_else(|| io::Error::other("the socket path has no file name"))?.to_owned();
     name.push(".new");
     let temp_path = directory.join(name);
-    match fs::remove_file(&temp_path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    swarm_files::remove_if_exists(&temp_path)?;
     let listener = UnixListener::bind(&temp_path)?;
     let placed = set_access(&temp_path).and_then(|()| fs::rename(&temp_path, path)).and_then(|()| fs::symlink_metadata(path));
     match placed {

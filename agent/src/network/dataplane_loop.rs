@@ -409,14 +409,7 @@ impl DataplaneLoop {
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&mut Dataplane) -> T + Send + 'static) -> T {
         let dataplane = Arc::clone(&self.dataplane);
-        let result = tokio::task::spawn_blocking(move || work(&mut lock(&dataplane)));
-        match result.await {
-            Ok(result) => result,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                Err(_) => std::future::pending().await, // The runtime is going down, and this loop with it.
-            },
-        }
+        crate::blocking::run_blocking(move || work(&mut lock(&dataplane))).await
     }
 }
 

@@ -86,7 +86,7 @@ impl NodeLoop {
         let advertise_name = host_name::replace_with_ip(&mut request.advertise_addr, default, &interfaces).await;
         let InitPlan { listen, advertise, request } = plan_init(request, default, &interfaces)?;
         let paths = &self.host.paths;
-        let node_id = NodeId::from_random(random_id().map_err(InitError::State)?);
+        let node_id = NodeId::from_random(swarm_pki::random_bytes().map_err(|error| InitError::State(error.to_string()))?);
         let record = NodeRecord {
             node_id: Some(node_id),
             listen_addr: listen.to_string(),
@@ -241,8 +241,4 @@ fn load_certificates(host: &HostContext, node_id: NodeId) -> Result<StoredIdenti
     } else {
         Err("the certificate is for another node".to_owned())
     }
-}
-
-fn random_id() -> Result<[u8; 16], String> {
-    swarm_pki::random_bytes().map_err(|error| error.to_string())
 }

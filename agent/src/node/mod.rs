@@ -53,15 +53,13 @@ impl Node {
 
     /// Stops the node's loops. Containers keep running.
     pub(crate) async fn stop(&self) {
-        let (reply, done) = oneshot::channel();
-        if self.commands.send(Command::Stop { reply }).await.is_ok() {
-            // An error means that the loop has already exited.
-            drop(done.await);
-        }
+        // `None` means that the loop has already exited.
+        self.send_command(|reply| Command::Stop { reply }).await;
     }
 
-    async fn send_command<T>(&self, command: Command, response: oneshot::Receiver<T>) -> Option<T> {
-        self.commands.send(command).await.ok()?;
+    async fn send_command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (reply, response) = oneshot::channel();
+        self.commands.send(command(reply)).await.ok()?;
         response.await.ok()
     }
 }
@@ -76,20 +74,17 @@ impl Membership for Node {
     }
 
     fn init(&self, request: InitRequest, backup: Option<Vec<u8>>) -> MembershipFuture<'_, Result<NodeId, InitError>> {
-        let (reply, response) = oneshot::channel();
-        let call = self.send_command(Command::Init(Box::new(request), backup, reply), response);
+        let call = self.send_command(|reply| Command::Init(Box::new(request), backup, reply));
         Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
 
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>> {
-        let (reply, response) = oneshot::channel();
-        let call = self.send_command(Command::Join(request, reply), response);
+        let call = self.send_command(|reply| Command::Join(request, reply));
         Box::pin(async { call.await.unwrap_or(Err(JoinError::Interrupted(STOPPING))) })
     }
 
     fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>> {
-        let (reply, response) = oneshot::channel();
-        let call = self.send_command(Command::Reconnect(request, reply), response);
+        let call = self.send_command(|reply| Command::Reconnect(request, reply));
         Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
     }
 
@@ -107,8 +102,7 @@ impl Membership for Node {
     }
 
     fn leave(&self, force: bool) -> MembershipFuture<'_, Result<(), LeaveError>> {
-        let (reply, response) = oneshot::channel();
-        let call = self.send_command(Command::Leave { force, reply }, response);
+        let call = self.send_command(move |reply| Command::Leave { force, reply });
         Box::pin(async { call.await.unwrap_or(Err(LeaveError::Stopping)) })
     }
 }

@@ -1,7 +1,7 @@
 //! Opens the bidirectional frame stream of a session.
 
 use super::machine::SessionEnd;
-use crate::identity::manager_dir::ManagerDir;
+use crate::{identity::manager_dir::ManagerDir, streams::manager_dialer::chunk_body};
 use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
@@ -9,15 +9,13 @@ use futures_util::{
     stream::BoxStream,
 };
 use http::{Method, StatusCode};
-use http_body_util::{BodyStream, StreamBody};
-use hyper::body::Frame;
-use std::{convert::Infallible, sync::Arc};
+use http_body_util::BodyStream;
+use std::sync::Arc;
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{ErrorCode, headers, paths};
 use swarm_rpc::{ConnectOptions, Connection, RpcError};
 use swarm_types::RemoteManager;
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 
 /// In frames.
 const SEND_QUEUE: usize = 16;
@@ -74,8 +72,7 @@ impl Dialer for TlsDialer {
             }
             let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
             outgoing.try_send(first).expect("the queue is new");
-            let frames = ReceiverStream::new(queue).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
-            let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, StreamBody::new(frames));
+            let sent = connection.send(Method::POST, paths::SESSION, headers::MSGPACK, chunk_body(queue));
             let response = sent.await.map_err(failed)?;
             let incoming = BodyStream::new(response.into_body()).filter_map(move |frame| {
                 // Keeps the connection open as long as the stream exists.

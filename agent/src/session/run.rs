@@ -383,16 +383,9 @@ impl<T: TaskWorker> Session<T> {
         }
         tracing::info!(manager = addr, "a manager accepted the session");
         self.tasks.report_all_again().await;
-        self.state.send_replace(SessionState {
-            manager: Some(addr.to_owned()),
-            was_accepted: true,
-            error: String::new(),
-            is_removed: false,
-            clock_fault: None,
-        });
+        self.state.send_replace(SessionState { manager: Some(addr.to_owned()), was_accepted: true, ..SessionState::default() });
     }
 
-    /// Performs an effect that does not change the timers of the session. Returns the resulting event.
     fn open_stream(&self, mut call: StreamCall) {
         match (call.image.take(), &self.image_server, &self.stream_calls_tx) {
             (Some(request), Some(server), _) => drop(tokio::spawn(server.send(call, request))),
@@ -402,6 +395,7 @@ impl<T: TaskWorker> Session<T> {
         }
     }
 
+    /// Performs an effect that does not change the timers of the session. Returns the resulting event.
     async fn perform(&self, effect: Effect, outgoing: &mpsc::Sender<Bytes>) -> Result<Option<Event>, SessionEnd> {
         match effect {
             Effect::Send(message) => send(outgoing, &message).await.map(|()| None),

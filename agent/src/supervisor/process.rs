@@ -204,8 +204,7 @@ impl ManagerProcess {
     pub(super) fn remove_socket(&self) {
         // Clients fail faster on a missing socket than on a stale one. After `systemctl restart` the file belongs to the next manager.
         if self.unit.is_none()
-            && let Err(error) = fs::remove_file(&self.socket)
-            && error.kind() != io::ErrorKind::NotFound
+            && let Err(error) = swarm_files::remove_if_exists(&self.socket)
         {
             tracing::debug!(%error, "the manager's socket could not be removed");
         }

@@ -9,11 +9,12 @@ use super::{
 };
 use crate::backend;
 use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
 use http::{Method, Request, header};
 use http_body_util::{BodyExt as _, Empty};
-use hyper::body::Incoming;
 use serde::Deserialize;
 use std::{error::Error, sync::Arc, time::Duration};
+use swarm_protocol::ErrorBody;
 use swarm_types::RegistryAuth;
 use tokio::time::timeout;
 
@@ -23,11 +24,6 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 #[derive(Deserialize)]
 struct ProgressLine {
     error: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct ErrorBody {
-    message: String,
 }
 
 pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
@@ -44,9 +40,10 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
         .map_err(|error| PullError::Rejected(error.to_string()))?;
     let stalled = |_| PullError::Stalled(idle_timeout);
     let sent = timeout(idle_timeout, backend::send(&endpoint, request)).await.map_err(stalled)?;
-    let (head, mut body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
+    let (head, body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
+    let mut body = body.into_data_stream();
     let mut rest = BytesMut::new();
-    while let Some(frame) = timeout(idle_timeout, next(&mut body)).await.map_err(stalled)? {
+    while let Some(frame) = timeout(idle_timeout, body.next()).await.map_err(stalled)? {
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success()) {
             let line = rest.split_to(end + 1);
@@ -64,15 +61,4 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
     }
     let message = serde_json::from_slice::<ErrorBody>(&rest).map_or_else(|_| head.status.to_string(), |refusal| refusal.message);
     Err(PullError::Rejected(message))
-}
-
-async fn next(body: &mut Incoming) -> Option<Result<Bytes, hyper::Error>> {
-    loop {
-        let frame = body.frame().await?;
-        match frame.map(|frame| frame.into_data()) {
-            Ok(Ok(data)) => return Some(Ok(data)),
-            Ok(Err(_)) => {} // Trailers.
-            Err(error) => return Some(Err(error)),
-        }
-    }
 }

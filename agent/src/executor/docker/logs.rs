@@ -12,14 +12,13 @@ use super::{
 use crate::backend::{self, ByteStream};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
-use serde::Deserialize;
 use std::{
     io,
     ops::Range,
     time::{Duration, Instant},
 };
 use swarm_protocol::{
-    LogOptions,
+    ErrorBody, LogOptions,
     logs::{CHUNK_BYTES, ENTRY_BYTES_MAX, Entry, put_entry},
 };
 use tokio::{
@@ -116,10 +115,6 @@ async fn head(socket: &mut Box<dyn ByteStream>, raw: &mut BytesMut) -> io::Resul
 }
 
 async fn read_error(status: u16, socket: &mut Box<dyn ByteStream>, mut text: BytesMut) -> ExecutorError {
-    #[derive(Deserialize)]
-    struct ErrorBody {
-        message: String,
-    }
     // After the timeout the partial body is used.
     let rest = async { while text.len() < HEAD_BYTES_MAX && socket.read_buf(&mut text).await.is_ok_and(|read| read > 0) {} };
     let _ = timeout(RESPONSE_TIMEOUT, rest).await;

@@ -193,10 +193,7 @@ impl DockerExecutor {
                 continue;
             }
             let request = NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
-            match engine.docker().connect_network(&name, request).await {
-                Ok(()) => {}
-                Err(error) => return Err(self.client.classify_error(engine, error)),
-            }
+            engine.docker().connect_network(&name, request).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
         Ok(())
     }

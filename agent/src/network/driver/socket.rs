@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use swarm_files::remove_if_exists;
 use tokio::{net::UnixListener, task::JoinSet, time::sleep};
 
 /// The interval between checks of the socket file, and the delay after `bind` or `accept` fails. dockerd retries a call for 15 s.
@@ -91,7 +92,7 @@ impl Drop for DriverSocket<'_> {
                 Err(error) => tracing::warn!(%error, "could not start the network driver's standby process"),
             }
         }
-        if let Err(error) = remove(self.path) {
+        if let Err(error) = remove_if_exists(self.path) {
             tracing::warn!(%error, socket = %self.path.display(), "could not remove the network driver's socket");
         }
     }
@@ -105,7 +106,7 @@ pub fn start_standby(state_dir: &Path, path: &Path) -> io::Result<()> {
     }
     let listener = bind(path)?;
     let spawned = listener.set_nonblocking(true).and_then(|()| standby::spawn(listener.as_fd(), path, &state));
-    spawned.map(drop).or_else(|error| remove(path).and(Err(error)))
+    spawned.map(drop).or_else(|error| remove_if_exists(path).and(Err(error)))
 }
 
 fn adopt(inherited: std::os::unix::net::UnixListener) -> io::Result<UnixListener> {
@@ -118,15 +119,8 @@ fn bind(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
     }
-    remove(path)?;
+    remove_if_exists(path)?;
     let listener = std::os::unix::net::UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
     Ok(listener)
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }

@@ -72,10 +72,7 @@ impl Netns {
         if is_pinned(&path) {
             umount2(&path, MntFlags::MNT_DETACH).map_err(|error| failed(error.into()))?;
         }
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
-            _ => Ok(()),
-        }
+        swarm_files::remove_if_exists(&path).map_err(failed)
     }
 
     /// Lists the namespaces whose names start with `prefix`.

@@ -157,12 +157,7 @@ impl UserspaceTunnel {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {}
             Err(error) => tracing::warn!(%error, "the userspace WireGuard process does not respond; removing its socket"),
         }
-        match fs::remove_file(&self.socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(Error::tunnel(&format!("remove {}", self.socket.display()))(error))
-            }
-            _ => Ok(()),
-        }
+        swarm_files::remove_if_exists(&self.socket).map_err(Error::tunnel(&format!("remove {}", self.socket.display())))
     }
 
     pub(crate) fn may_run(&self) -> bool {
