@@ -59,7 +59,7 @@ mod tests {
         time::{Duration, SystemTime},
     };
     use swarm_state::{Batch, Change, Cluster, Node, Object};
-    use swarm_types::{Actor, Timestamp};
+    use swarm_types::Actor;
 
     fn id(n: u8) -> NodeId {
         NodeId::from_random([n; 16])
@@ -127,7 +127,7 @@ mod tests {
     #[tokio::test]
     async fn a_removed_node_is_refused_whatever_its_certificate_says() {
         let (store, _log) = store().await;
-        let now = Timestamp::from_system(SystemTime::now());
+        let now = crate::now();
         let changes = swarm_planner::remove_node(&store.state(), id(0), now);
         store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("is stored");
         let newer = StateIndex { index: u64::MAX, epoch: 0 };

@@ -7,7 +7,7 @@ use crate::{
     dispatcher::Dispatcher,
     epochs,
     raft::{RaftNode, membership::MembershipError},
-    store::{Leadership, Store},
+    store::Leadership,
 };
 use axum::{Json, Router, extract::State, routing::get, routing::post};
 use http::StatusCode;
@@ -37,8 +37,7 @@ pub struct Control {
     pub phase: watch::Receiver<Phase>,
     pub node_id: NodeId,
     pub cluster_id: ClusterId,
-    /// `None` until Raft has started.
-    pub raft: watch::Receiver<Option<RaftNode>>,
+    pub raft: RaftNode,
     pub stop: Arc<Notify>,
     pub certs_changed: Arc<Notify>,
     pub certs: CertStore,
@@ -64,48 +63,40 @@ pub fn router(control: Control) -> Router {
 }
 
 async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
-    let phase = control.phase.borrow().clone();
-    let raft = control.raft.borrow().clone();
-    let store = raft.as_ref().map(RaftNode::store);
-    let clock_fault = raft.as_ref().and_then(|raft| raft.clock_fault()).map(|fault| fault.to_string());
-    let warnings = raft.iter().flat_map(|raft| [raft.slow_disk_warning(), raft.restart_warning()]).flatten();
-    let warnings = warnings.chain(store.iter().flat_map(|store| crate::api::swarm_warnings(&store.state()))).collect();
-    Json(ManagerStatus { clock_fault, warnings, ..status_of(&control, phase, store.as_ref()) })
-}
-
-fn status_of(control: &Control, phase: Phase, store: Option<&Store>) -> ManagerStatus {
-    let (state, error) = match phase {
+    let (phase, error) = match control.phase.borrow().clone() {
         Phase::Starting => (ManagerPhase::Starting, String::new()),
         Phase::Joining(reason) => (ManagerPhase::Joining, reason),
         Phase::Ready => (ManagerPhase::Ready, String::new()),
         Phase::Error(error) => (ManagerPhase::Error, error),
     };
-    let mut status = ManagerStatus {
-        state,
-        error,
-        node_id: Some(control.node_id),
-        cluster_id: Some(control.cluster_id),
-        addresses: Some(control.addresses.borrow().clone()),
-        certificate_seal: control.certs.active_wrapping_key().unwrap_or_else(|error| {
-            tracing::warn!(error = crate::chain(&error), "could not read which key must wrap this node's private key");
-            None
-        }),
-        ..ManagerStatus::default()
-    };
-    let Some(store) = store else { return status };
+    let certificate_seal = control.certs.active_wrapping_key().unwrap_or_else(|error| {
+        tracing::warn!(error = crate::chain(&error), "could not read which key must wrap this node's private key");
+        None
+    });
+    let raft = &control.raft;
+    let store = raft.store();
     let state = store.state();
     let peers = store.peers();
     let leadership = store.leadership().borrow().clone();
     let (nodes, managers, cluster) = api::cluster_info(&state, &peers);
-    status.leader = leadership.is_own();
-    status.has_leader = leadership != Leadership::None;
-    status.nodes = nodes;
-    status.managers = managers;
-    status.reachable_managers = peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count() as u64;
-    status.cluster = cluster;
-    status.findings = epochs::superseded(&state).into_iter().chain(control.older_managers_rx.borrow().clone()).collect();
-    status.remote_managers = peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect();
-    status
+    Json(ManagerStatus {
+        state: phase,
+        error,
+        node_id: Some(control.node_id),
+        cluster_id: Some(control.cluster_id),
+        leader: leadership.is_own(),
+        has_leader: leadership != Leadership::None,
+        nodes,
+        managers,
+        reachable_managers: peers.iter().filter(|p| p.voter && p.reachable != Some(false)).count() as u64,
+        cluster,
+        remote_managers: peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect(),
+        warnings: raft.slow_disk_warning().into_iter().chain(raft.restart_warning()).chain(api::swarm_warnings(&state)).collect(),
+        findings: epochs::superseded(&state).into_iter().chain(control.older_managers_rx.borrow().clone()).collect(),
+        clock_fault: raft.clock_fault().map(|fault| fault.to_string()),
+        certificate_seal,
+        addresses: Some(control.addresses.borrow().clone()),
+    })
 }
 
 async fn set_addresses(State(control): State<Control>, Json(new): Json<ManagerAddresses>) {
@@ -125,8 +116,7 @@ async fn stop(State(control): State<Control>) {
 }
 
 async fn prepare_restart(State(control): State<Control>) -> Result<(), (StatusCode, String)> {
-    let raft = control.raft.borrow().clone().ok_or_else(|| (StatusCode::CONFLICT, "it is still starting".to_owned()))?;
-    raft.prepare_restart().await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
+    control.raft.prepare_restart().await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))
 }
 
 async fn certs_changed(State(control): State<Control>) {
@@ -153,11 +143,7 @@ async fn leave(State(control): State<Control>) -> Result<(), (StatusCode, String
 
 /// Binds the socket with access for the owner only. Replaces the stale socket of a killed manager.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
-    match fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
+    swarm_files::remove_if_exists(path)?;
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
     Ok(listener)

@@ -206,11 +206,11 @@ mod tests {
         let full = || Error::new(ErrorKind::StorageFull, "x");
         assert!(is_full(&full()));
         assert!(is_full(&Error::other(Error::other(full()))));
-        assert!(is_full(&crate::raft::OpenError::Log(swarm_raftlog::LogError::File {
+        assert!(is_full(&crate::raft::OpenError::Log(swarm_raftlog::LogError::File(swarm_raftlog::FileError {
             action: "sync",
             path: "/x".into(),
             source: Error::from_raw_os_error(28),
-        })));
+        }))));
         assert!(!is_full(&Error::other("no space left")));
     }
 

@@ -10,7 +10,6 @@ use serde::{Serialize, Serializer, ser::SerializeStruct as _};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
-    time::SystemTime,
 };
 use swarm_state::{Event as Change, Key, Node, Object, Service};
 use swarm_types::Timestamp;
@@ -100,7 +99,7 @@ impl EventLog {
                     Ok(entry) => {
                         let written = entry.events.iter().filter_map(|change| change.new.as_ref());
                         latest = written.map(|new| timestamps(new).1).fold(latest, Timestamp::max);
-                        let now = if up_to_date() { Timestamp::from_system(SystemTime::now()) } else { latest };
+                        let now = if up_to_date() { crate::now() } else { latest };
                         self.add(entry.events.iter().filter_map(|change| event_for(change, now)));
                     }
                     Err(RecvError::Lagged(entries)) => tracing::warn!(entries, "the event log fell behind and skipped changes"),

@@ -63,7 +63,7 @@ impl LeaderClient {
         let leadership = self.store.leadership().borrow().clone();
         match leadership {
             Leadership::Local { .. } => {
-                let now = Timestamp::from_system(std::time::SystemTime::now());
+                let now = crate::now();
                 self.membership.leave(node_id, now).await
             }
             Leadership::Other(leader) => {
@@ -174,7 +174,7 @@ impl LeaderLink for LeaderClient {
     }
 
     fn clock(&self) -> Option<Timestamp> {
-        self.membership.clock_fault().is_none().then(|| Timestamp::from_system(std::time::SystemTime::now()))
+        self.membership.clock_fault().is_none().then(|| crate::now())
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {

@@ -1,14 +1,11 @@
 //! Drives the planner while this manager leads: snapshot, plan, commit, wait.
 
 use crate::store::{Leadership, ProposeError, Store};
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, time::Duration};
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_planner::{Planner, is_restart};
 use swarm_state::{Batch, Event, Object};
-use swarm_types::{Actor, ServiceId, Timestamp};
+use swarm_types::{Actor, ServiceId};
 use tokio::{
     sync::{broadcast, watch},
     time::Instant,
@@ -89,7 +86,7 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
     metrics.restarts.send_modify(BTreeMap::clear);
     let mut changes = store.subscribe_without_payloads();
     let mut state = store.state();
-    let mut leader_since = Timestamp::from_system(SystemTime::now());
+    let mut leader_since = crate::now();
     let mut last_pass = (leader_since, Instant::now());
     let mut planner = Planner::new(&state).leading_since(leader_since);
     let mut ids = || rand::random::<[u8; 16]>();
@@ -100,7 +97,7 @@ async fn plan_while_leader(store: &Store, metrics: &PlannerMetrics) {
         if state.cluster().is_some_and(|cluster| cluster.superseded_by.is_some()) {
             return std::future::pending().await;
         }
-        let now = Timestamp::from_system(SystemTime::now());
+        let now = crate::now();
         let started_at = Instant::now();
         let (last_now, last_started_at) = std::mem::replace(&mut last_pass, (now, started_at));
         let step = now.since(last_now).saturating_sub(started_at - last_started_at);

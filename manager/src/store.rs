@@ -1,6 +1,5 @@
 //! The interface to the replicated state for all modules of the manager: read the state, watch changes, propose batches.
 
-use crate::disk_space::WriteClass;
 use crate::version_gate::{self, FeatureUnavailable, MemberVersion};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
@@ -135,22 +134,6 @@ impl EncodedBatch {
             return Err(Box::new(BatchTooLarge { bytes: bytes.len(), bytes_max, batch }).into());
         }
         Ok(Self { batch, bytes })
-    }
-
-    pub(crate) fn into_batch(self) -> Batch {
-        self.batch
-    }
-
-    pub(crate) fn change_count(&self) -> usize {
-        self.batch.changes.len()
-    }
-
-    pub(crate) fn write_class(&self) -> WriteClass {
-        WriteClass::of(&self.batch)
-    }
-
-    pub(crate) fn byte_count(&self) -> usize {
-        self.bytes.len()
     }
 }
 
@@ -443,7 +426,6 @@ pub mod testing {
             *self.versions.lock().expect("the lock is not poisoned") = versions.into_iter().map(|(id, text)| (id, text.into())).collect();
         }
 
-        /// Sets the result of [`Store::peers`].
         pub fn set_peers(&self, peers: Vec<Peer>) {
             *self.peers.lock().expect("the lock is not poisoned") = peers;
         }
@@ -452,7 +434,7 @@ pub mod testing {
     impl Log for LocalLog {
         fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
             Box::pin(async move {
-                let batch = EncodedBatch::new(batch)?.into_batch();
+                let batch = EncodedBatch::new(batch)?.batch;
                 let mut state = self.state.lock().expect("the lock is not poisoned");
                 let index = state.applied() + 1;
                 let mut applied = state.apply(index, vec![batch]);

@@ -1,18 +1,6 @@
-//! Encodes big numbers with the digits `0-9a-z`, as in Swarm's ids and tokens.
+//! Encodes big numbers with the digits `0-9a-z`, as in Swarm's tokens.
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-
-const ID_CHARS: usize = 25;
-
-/// Encodes 16 random bytes as an object id: 25 characters of `0-9a-z`. The encoding is injective and preserves order.
-pub fn id25(bytes: [u8; 16]) -> String {
-    text(&encode::<16, ID_CHARS>(bytes))
-}
-
-/// Whether `text` has the form of an object id: 25 characters of `0-9a-z`.
-pub fn is_id25(text: &str) -> bool {
-    text.len() == ID_CHARS && is_base36(text)
-}
 
 /// Whether `text` consists of the digits `0-9a-z` only; capitals are not accepted.
 pub(crate) fn is_base36(text: &str) -> bool {
@@ -22,7 +10,7 @@ pub(crate) fn is_base36(text: &str) -> bool {
 /// Writes the big-endian number `bytes` with exactly `OUT` digits, padded on the left with zeros.
 ///
 /// `OUT` must be large enough for any number of `IN` bytes (36^OUT ≥ 256^IN).
-pub(crate) fn encode<const IN: usize, const OUT: usize>(mut bytes: [u8; IN]) -> [u8; OUT] {
+pub(crate) fn encode<const IN: usize, const OUT: usize>(mut bytes: [u8; IN]) -> String {
     let mut digits = [b'0'; OUT];
     for digit in digits.iter_mut().rev() {
         // One long division by 36; the remainder is the next digit from the right.
@@ -35,7 +23,7 @@ pub(crate) fn encode<const IN: usize, const OUT: usize>(mut bytes: [u8; IN]) -> 
         *digit = DIGITS[usize::from(rest)];
     }
     debug_assert!(bytes.iter().all(|byte| *byte == 0), "OUT digits must suffice for IN bytes");
-    digits
+    digits.into_iter().map(char::from).collect()
 }
 
 /// Reads base-36 digits as a big-endian number of `OUT` bytes.
@@ -66,23 +54,19 @@ fn digit_value(character: u8) -> Option<u8> {
     }
 }
 
-pub(crate) fn text(digits: &[u8]) -> String {
-    digits.iter().copied().map(char::from).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
 
     #[test]
-    fn ids_are_padded_on_the_left() {
-        assert_eq!(id25([0; 16]), "0".repeat(25));
-        assert_eq!(id25(1u128.to_be_bytes()), format!("{}1", "0".repeat(24)));
-        assert_eq!(id25(36u128.to_be_bytes()), format!("{}10", "0".repeat(23)));
+    fn numbers_are_padded_on_the_left() {
+        assert_eq!(encode::<16, 25>([0; 16]), "0".repeat(25));
+        assert_eq!(encode::<16, 25>(1u128.to_be_bytes()), format!("{}1", "0".repeat(24)));
+        assert_eq!(encode::<16, 25>(36u128.to_be_bytes()), format!("{}10", "0".repeat(23)));
         // Computed with Python's int arithmetic.
-        assert_eq!(id25([0xff; 16]), "f5lxx1zz5pnorynqglhzmsp33");
-        assert!(is_id25(&id25([0xa5; 16])));
+        assert_eq!(encode::<16, 25>([0xff; 16]), "f5lxx1zz5pnorynqglhzmsp33");
+        assert!(is_base36(&encode::<16, 25>([0xa5; 16])));
     }
 
     #[test]
@@ -97,7 +81,7 @@ mod tests {
         #[test]
         fn decode_inverts_encode(bytes: [u8; 32]) {
             let digits = encode::<32, 50>(bytes);
-            prop_assert_eq!(decode::<32>(&text(&digits)), Some(bytes));
+            prop_assert_eq!(decode::<32>(&digits), Some(bytes));
         }
 
         #[test]
@@ -106,8 +90,8 @@ mod tests {
         }
 
         #[test]
-        fn the_order_of_bytes_is_the_order_of_ids(a: [u8; 16], b: [u8; 16]) {
-            prop_assert_eq!(a.cmp(&b), id25(a).cmp(&id25(b)));
+        fn the_order_of_bytes_is_the_order_of_texts(a: [u8; 16], b: [u8; 16]) {
+            prop_assert_eq!(a.cmp(&b), encode::<16, 25>(a).cmp(&encode::<16, 25>(b)));
         }
     }
 }

@@ -146,18 +146,6 @@ impl RootCa {
         Ok(Self { roots, issuer, certificate: der, subject, not_after, key_pem })
     }
 
-    pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
-        &self.certificate
-    }
-
-    pub(crate) fn not_after(&self) -> SystemTime {
-        self.not_after
-    }
-
-    pub(crate) fn issuer(&self) -> &Issuer<'static, KeyPair> {
-        &self.issuer
-    }
-
     pub fn roots(&self) -> &RootBundle {
         &self.roots
     }

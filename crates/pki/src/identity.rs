@@ -149,10 +149,6 @@ impl NodeIdentity {
         self.issued_from.map_or(0, |from| from.epoch)
     }
 
-    pub fn is_valid_at(&self, now: SystemTime) -> bool {
-        self.not_before <= now && now <= self.not_after
-    }
-
     /// Returns the signing time by the CA's clock.
     pub fn signed_at(&self) -> SystemTime {
         let signed_at = self.not_before + NODE_BACKDATE;
@@ -181,13 +177,9 @@ pub fn peer_identity(chain: &[CertificateDer<'_>]) -> Result<NodeIdentity, Ident
 
 /// Returns the single value of a subject attribute. Several values are ambiguous and rejected.
 fn single_value<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>, part: &'static str) -> Result<String, IdentityError> {
-    match (values.next(), values.next()) {
-        (Some(value), None) => match value.as_str() {
-            Ok(text) if !text.is_empty() => Ok(text.to_owned()),
-            Ok(_) | Err(_) => Err(IdentityError::Subject { part }),
-        },
-        _ => Err(IdentityError::Subject { part }),
-    }
+    let only = values.next().filter(|_| values.next().is_none());
+    let text = only.and_then(|value| value.as_str().ok()).filter(|text| !text.is_empty());
+    text.map(str::to_owned).ok_or(IdentityError::Subject { part })
 }
 
 #[cfg(test)]

@@ -34,7 +34,6 @@ mod authorization;
 mod tls;
 
 pub use authorization::{Peer, Permission, PermissionDenied, RoleInState, permits};
-pub use base36::{id25, is_id25};
 pub use ca::cross_signing::{CrossSignError, check_successor};
 pub use ca::external::{IssuedCertError, check_issued};
 pub use ca::{CaError, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, RootCa, SignError, csr_key_digest, node_validity};

@@ -50,7 +50,7 @@ impl RootDigest {
 /// The form of join tokens: 50 base-36 characters, padded on the left with zeros.
 impl fmt::Display for RootDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&base36::text(&base36::encode::<32, { Self::CHARS }>(self.0)))
+        f.write_str(&base36::encode::<32, { Self::CHARS }>(self.0))
     }
 }
 
@@ -153,14 +153,6 @@ impl RootBundle {
         Arc::clone(&self.trust)
     }
 
-    /// Checks the bundle against the digest in a join token.
-    ///
-    /// # Errors
-    /// The digests differ. The caller must send nothing to the manager that presented this bundle.
-    pub fn check_digest(&self, expected: RootDigest) -> Result<(), DigestMismatch> {
-        if self.digest == expected { Ok(()) } else { Err(DigestMismatch { expected: expected.hex() }) }
-    }
-
     /// Verifies `chain` (leaf first) at `now` as a TLS client certificate. Like a handshake, it accepts a chain that is not yet valid.
     ///
     /// # Errors
@@ -243,7 +235,7 @@ fn check_root(index: usize, der: &CertificateDer<'_>) -> Result<(), RootsError> 
     Ok(())
 }
 
-fn signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+pub(crate) fn signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
     certificate.issuer().as_raw() == issuer.subject().as_raw() && certificate.verify_signature(Some(issuer.public_key())).is_ok()
 }
 

@@ -148,10 +148,7 @@ impl CertStore {
         let Some(pem) = read(&path)? else {
             return Ok(None);
         };
-        match RootBundle::from_pem(&pem) {
-            Ok(roots) => Ok(Some(roots)),
-            Err(source) => Err(StoreError::Roots { path, source }),
-        }
+        RootBundle::from_pem(&pem).map(Some).map_err(|source| StoreError::Roots { path, source })
     }
 
     /// Replaces the root bundle atomically.

@@ -76,7 +76,7 @@ pub fn client_config_ca(roots: &RootBundle) -> ClientConfig {
 
 /// For fetching the root bundle only: presents no certificate and accepts any server.
 ///
-/// The caller must send no secret over it, and must check the bundle against the join token ([`RootBundle::check_digest`]).
+/// The caller must send no secret over it, and must check the bundle against the join token ([`crate::JoinToken::root_digest`]).
 pub fn client_config_unverified() -> ClientConfig {
     finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServerVerifier(provider()))).with_no_client_auth())
 }

@@ -32,7 +32,7 @@ pub struct JoinToken {
 impl JoinToken {
     pub fn new(digest: RootDigest, entropy: [u8; 16]) -> Self {
         let entropy = Zeroizing::new(entropy);
-        let secret = base36::text(&base36::encode::<16, SECRET_CHARS>(*entropy));
+        let secret = base36::encode::<16, SECRET_CHARS>(*entropy);
         Self { digest, secret: Zeroizing::new(secret) }
     }
 

@@ -1,5 +1,6 @@
 //! Parses placement constraints (`key==value`, `key!=value`) and spread descriptors, and evaluates them on nodes.
 
+use ipnet::IpNet;
 use std::net::IpAddr;
 use swarm_state::Node;
 
@@ -30,8 +31,7 @@ enum Subject {
 enum Value {
     /// Stored in lower case, because the comparison ignores case.
     Text(String),
-    /// An address and a prefix length.
-    Subnet(IpAddr, u8),
+    Subnet(IpNet),
 }
 
 /// A malformed constraint. The messages are Docker's where Docker has one.
@@ -70,10 +70,7 @@ impl Constraint {
         }
         let subject = Subject::parse(key)?;
         let value = match subject {
-            Subject::Ip => {
-                let (address, bits) = parse_subnet(value).ok_or_else(|| ConstraintError::Value(value.to_owned()))?;
-                Value::Subnet(address, bits)
-            }
+            Subject::Ip => Value::Subnet(parse_subnet(value).ok_or_else(|| ConstraintError::Value(value.to_owned()))?),
             _ => Value::Text(value.to_lowercase()),
         };
         Ok(Self { subject, equal, value })
@@ -95,7 +92,7 @@ impl Constraint {
         };
         let same = match &self.value {
             Value::Text(value) => equal_ignoring_case(actual, value),
-            Value::Subnet(address, bits) => actual.parse().is_ok_and(|node: IpAddr| in_subnet(node, *address, *bits)),
+            Value::Subnet(subnet) => actual.parse().is_ok_and(|node: IpAddr| subnet.contains(&node)),
         };
         same == self.equal
     }
@@ -171,24 +168,11 @@ fn equal_ignoring_case(actual: &str, lower: &str) -> bool {
     actual.eq_ignore_ascii_case(lower) || !actual.is_ascii() && actual.to_lowercase() == lower
 }
 
-fn parse_subnet(text: &str) -> Option<(IpAddr, u8)> {
-    let (address, bits) = match text.split_once('/') {
-        Some((address, bits)) => (address.parse::<IpAddr>().ok()?, bits.parse::<u8>().ok()?),
-        None => {
-            let address = text.parse::<IpAddr>().ok()?;
-            (address, if address.is_ipv4() { 32 } else { 128 })
-        }
-    };
-    (bits <= if address.is_ipv4() { 32 } else { 128 }).then_some((address, bits))
-}
-
-fn in_subnet(node: IpAddr, subnet: IpAddr, bits: u8) -> bool {
-    let differing_leading_zeros = match (node, subnet) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    differing_leading_zeros >= u32::from(bits)
+fn parse_subnet(text: &str) -> Option<IpNet> {
+    match text.split_once('/') {
+        Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
+        None => text.parse::<IpAddr>().ok().map(IpNet::from),
+    }
 }
 
 #[cfg(test)]

@@ -44,7 +44,6 @@ pub struct Planner {
     /// The tasks without a service.
     attachments: BTreeMap<TaskId, Arc<Task>>,
     dirty_set: DirtySet,
-    /// The nodes without a data path index.
     without_data_path_index: BTreeSet<NodeId>,
     /// The nodes whose agents have never registered.
     unregistered: BTreeSet<NodeId>,
@@ -109,9 +108,15 @@ impl Planner {
         let mut specs_gone = Vec::new();
         for event in events {
             match (&event.key, &event.old, &event.new) {
-                (Key::Task(_), old, new) => self.observe_task(as_task(old.as_ref()), as_task(new.as_ref())),
-                (Key::Service(id), old, new) => self.observe_service(*id, as_service(old.as_ref()), as_service(new.as_ref())),
-                (Key::Node(id), old, new) => self.observe_node(*id, as_node(old.as_ref()), as_node(new.as_ref()), state),
+                (Key::Task(_), old, new) => {
+                    self.observe_task(old.as_ref().and_then(Object::as_task), new.as_ref().and_then(Object::as_task))
+                }
+                (Key::Service(id), old, new) => {
+                    self.observe_service(*id, old.as_ref().and_then(Object::as_service), new.as_ref().and_then(Object::as_service))
+                }
+                (Key::Node(id), old, new) => {
+                    self.observe_node(*id, old.as_ref().and_then(Object::as_node), new.as_ref().and_then(Object::as_node), state)
+                }
                 (Key::Spec(_), _, Some(Object::Spec(spec))) => {
                     self.templates.insert(spec);
                     self.dirty_set.specs.insert(spec.id);
@@ -374,25 +379,4 @@ fn is_same_for_placement(old: &Node, new: &Node) -> bool {
         && a.status.state == b.status.state
         && a.status.addr == b.status.addr
         && described(a) == described(b)
-}
-
-fn as_task(object: Option<&Object>) -> Option<&Arc<Task>> {
-    match object? {
-        Object::Task(task) => Some(task),
-        _ => None,
-    }
-}
-
-fn as_service(object: Option<&Object>) -> Option<&Arc<Service>> {
-    match object? {
-        Object::Service(service) => Some(service),
-        _ => None,
-    }
-}
-
-fn as_node(object: Option<&Object>) -> Option<&Arc<Node>> {
-    match object? {
-        Object::Node(node) => Some(node),
-        _ => None,
-    }
 }

@@ -138,7 +138,6 @@ impl Templates {
     }
 }
 
-/// Whether the node violates the constraints of the task's own template.
 pub(crate) fn violates_own_placement(task: &Task, node: &Node, templates: &Templates) -> bool {
     templates.get(task.spec).is_some_and(|template| !template.fits(node))
 }

@@ -74,7 +74,6 @@ pub struct ManagerStatus {
     pub error: String,
     pub node_id: Option<NodeId>,
     pub cluster_id: Option<ClusterId>,
-    /// Whether this manager is the leader.
     #[serde(default)]
     pub leader: bool,
     #[serde(default)]

@@ -117,13 +117,6 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Returns the length of the complete entries at the start of `bytes`.
-pub fn whole_entries(bytes: &[u8]) -> Result<usize, InvalidEntry> {
-    let mut rest = bytes;
-    while Entry::take(&mut rest)?.is_some() {}
-    Ok(bytes.len() - rest.len())
-}
-
 /// Writes one entry with the concatenation of `text`.
 ///
 /// # Panics
@@ -146,9 +139,9 @@ mod tests {
         put_entry(1, &[b"a ", b"line\n"], &mut bytes);
         put_entry(2, &[], &mut bytes);
         for cut in 0..15 {
-            assert_eq!(whole_entries(&bytes[..cut]), Ok(0));
+            let mut rest = &bytes[..cut];
+            assert_eq!((Entry::take(&mut rest), rest.len()), (Ok(None), cut));
         }
-        assert_eq!((whole_entries(&bytes[..15]), whole_entries(&bytes[..22]), whole_entries(&bytes)), (Ok(15), Ok(15), Ok(23)));
         let mut rest = &bytes[..];
         assert_eq!(Entry::take(&mut rest), Ok(Some(Entry { output: 1, text: b"a line\n" })));
         assert_eq!(Entry::take(&mut rest), Ok(Some(Entry { output: 2, text: b"" })));
@@ -158,7 +151,7 @@ mod tests {
     #[test]
     fn an_invalid_header_is_an_error() {
         for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
-            assert_eq!(whole_entries(&bad), Err(InvalidEntry), "{bad:?}");
+            assert_eq!(Entry::take(&mut &bad[..]), Err(InvalidEntry), "{bad:?}");
         }
     }
 

@@ -141,7 +141,7 @@ pub struct NetworkDelta {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes_removed: Vec<NodeId>,
     /// The UDP port of VXLAN. Zero leaves it unchanged.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "swarm_types::is_default")]
     pub data_path_port: u32,
     /// Changes that many nodes receive. They apply in order, after all other fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -293,9 +293,4 @@ impl NetworkView {
             nodes_changed: self.nodes != before.nodes || self.data_path_port != before.data_path_port,
         }
     }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
 }

@@ -11,7 +11,6 @@ use crate::LogError;
 pub enum MetaKey {
     /// The layout version and the id of the data key. This is the only unencrypted record.
     Layout,
-    /// The Raft vote.
     Vote,
     /// The last purged log id.
     Purged,

@@ -1,6 +1,5 @@
 //! Defines the errors of the log, and decides which of them require a rebuild.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,13 +10,8 @@ use crate::files::FileError;
 /// The log could not be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    #[error("could not {action} {path}")]
-    File {
-        action: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
     /// The database is open elsewhere, in this process or another one.
     #[error("log database in {path} is in use")]
     InUse { path: PathBuf },
@@ -87,7 +81,7 @@ impl LogError {
             | LogError::Corrupt { .. }
             | LogError::CorruptMeta { .. }
             | LogError::Hole { .. } => true,
-            LogError::File { .. }
+            LogError::File(_)
             | LogError::InUse { .. }
             | LogError::Refused { .. }
             | LogError::NotConsecutive { .. }
@@ -102,15 +96,6 @@ impl LogError {
     }
 }
 
-impl From<FileError> for LogError {
-    fn from(error: FileError) -> Self {
-        LogError::File { action: error.action, path: error.path, source: error.source }
-    }
-}
-
 fn found_text(found: Option<u64>) -> String {
-    match found {
-        Some(index) => format!(", entry {index} is in its place"),
-        None => String::new(),
-    }
+    found.map(|index| format!(", entry {index} is in its place")).unwrap_or_default()
 }

@@ -16,13 +16,14 @@ pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
 pub(crate) const PRIVATE_DIR_MODE: u32 = 0o700;
 pub(crate) const PRIVATE_FILE_MODE: u32 = 0o600;
 
+/// An operation on a file or a directory failed.
 #[derive(Debug, thiserror::Error)]
 #[error("could not {action} {path}")]
-pub(crate) struct FileError {
-    pub(crate) action: &'static str,
-    pub(crate) path: PathBuf,
+pub struct FileError {
+    pub action: &'static str,
+    pub path: PathBuf,
     #[source]
-    pub(crate) source: io::Error,
+    pub source: io::Error,
 }
 
 /// Adds the operation and the path to an I/O error.

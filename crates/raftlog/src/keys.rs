@@ -53,13 +53,8 @@ pub enum KeysError {
     Malformed { path: PathBuf },
     #[error("a newer release wrote {path} in format {version}: install that release again")]
     NewerFormat { path: PathBuf, version: u32 },
-    #[error("could not {action} {path}")]
-    File {
-        action: &'static str,
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
 }
 
 impl KeysError {
@@ -67,14 +62,8 @@ impl KeysError {
     pub fn needs_rebuild(&self) -> bool {
         match self {
             KeysError::Missing { .. } | KeysError::Malformed { .. } => true,
-            KeysError::Locked { .. } | KeysError::WrongKek { .. } | KeysError::NewerFormat { .. } | KeysError::File { .. } => false,
+            KeysError::Locked { .. } | KeysError::WrongKek { .. } | KeysError::NewerFormat { .. } | KeysError::File(_) => false,
         }
-    }
-}
-
-impl From<FileError> for KeysError {
-    fn from(error: FileError) -> Self {
-        KeysError::File { action: error.action, path: error.path, source: error.source }
     }
 }
 

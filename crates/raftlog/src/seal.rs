@@ -115,7 +115,6 @@ impl Sealer {
         self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The id of the sealing key.
     pub(crate) fn key_id(&self) -> KeyId {
         self.keys()[0].id
     }

@@ -315,7 +315,7 @@ impl SledBackend {
                 // Some sled writes panic on a full disk. Synced data is intact then.
                 if is_disk_full_message(&reason) {
                     let source = std::io::Error::new(ErrorKind::StorageFull, reason);
-                    return Err(LogError::File { action, path: self.path.clone(), source });
+                    return Err(files::failed(action, &self.path)(source).into());
                 }
                 Err(self.damaged(action, reason))
             }
@@ -330,11 +330,11 @@ impl SledBackend {
             }
             // A read past the end of the file means missing pages, which is damage.
             sled::Error::Io(source) if !matches!(source.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) => {
-                LogError::File { action, path: self.path.clone(), source }
+                files::failed(action, &self.path)(source).into()
             }
             sled::Error::Unsupported(reason) => LogError::Refused { action, path: self.path.clone(), reason },
             sled::Error::ReportableBug(reason) if is_disk_full_message(&reason) => {
-                LogError::File { action, path: self.path.clone(), source: std::io::Error::new(ErrorKind::StorageFull, reason) }
+                files::failed(action, &self.path)(std::io::Error::new(ErrorKind::StorageFull, reason)).into()
             }
             sled::Error::Io(_) | sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) | sled::Error::CollectionNotFound(_) => {
                 self.damaged(action, error.to_string())

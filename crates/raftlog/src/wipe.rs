@@ -7,62 +7,36 @@ use crate::files::{self, FileError, LOG_DIR, SNAPSHOT_DIR};
 use crate::keys::{self, KeysError};
 use crate::sled_backend::mark_path;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wipe {
-    /// Log, vote and snapshots. The key file stays unchanged.
-    State,
-    /// The data key too, which makes the remains in the disk's free blocks unreadable.
-    StateAndKeys,
-}
-
-/// A step of a wipe failed. Repeating the wipe continues it.
-#[derive(Debug, thiserror::Error)]
-#[error("could not {action} {path}")]
-pub struct WipeError {
-    pub action: &'static str,
-    pub path: PathBuf,
-    #[source]
-    pub source: std::io::Error,
-}
-
-impl From<FileError> for WipeError {
-    fn from(error: FileError) -> Self {
-        WipeError { action: error.action, path: error.path, source: error.source }
-    }
-}
-
-/// Deletes the state in `dir`, even if it is damaged. The log must be closed. Idempotent; blocks on the disk.
+/// Deletes the state in `dir` and its data key, even if they are damaged. The log must be closed. Idempotent; blocks on the disk.
 ///
+/// Without the key, the remains in the free blocks of the disk are unreadable.
 /// This deletes the vote, so the member must not reuse its Raft id.
-pub fn wipe(dir: &Path, what: Wipe) -> Result<(), WipeError> {
+pub fn wipe(dir: &Path) -> Result<(), FileError> {
     if !dir.is_dir() {
         return Ok(());
     }
-    if what == Wipe::StateAndKeys {
-        // The key is deleted first, so that an interrupted wipe leaves nothing readable.
-        remove_file(&dir.join(keys::FILE_NAME))?;
-    }
+    // The key is deleted first, so that an interrupted wipe leaves nothing readable.
+    remove_file(&dir.join(keys::FILE_NAME))?;
     for name in [LOG_DIR, SNAPSHOT_DIR] {
         discard(dir, name)?;
     }
     // The mark is deleted after the database. A crash in between leaves a mark that reveals the loss.
     remove_file(&mark_path(&dir.join(LOG_DIR)))?;
-    files::sync_dir(dir)?;
-    Ok(())
+    files::sync_dir(dir)
 }
 
 /// Moves log, mark and snapshots into the subdirectory `aside` for later inspection. Moves the key file only if it is malformed. The log
 /// must be closed. Blocks on the disk.
 ///
 /// The call may be repeated until it succeeds, provided that the member was not started in between.
-pub fn set_aside(dir: &Path, aside: &str) -> Result<(), WipeError> {
+pub fn set_aside(dir: &Path, aside: &str) -> Result<(), FileError> {
     let to = dir.join(aside);
     files::ensure_dir(&to)?;
     let mut names = vec![LOG_DIR.to_owned(), SNAPSHOT_DIR.to_owned()];
     names.extend(mark_path(Path::new(LOG_DIR)).to_str().map(str::to_owned));
     let is_malformed = keys::is_malformed(dir).map_err(|error| match error {
-        KeysError::File { action, path, source } => WipeError { action, path, source },
-        other => WipeError { action: "check", path: dir.join(keys::FILE_NAME), source: std::io::Error::other(other) },
+        KeysError::File(error) => error,
+        other => FileError { action: "check", path: dir.join(keys::FILE_NAME), source: std::io::Error::other(other) },
     })?;
     if is_malformed {
         names.push(keys::FILE_NAME.to_owned());
@@ -75,8 +49,7 @@ pub fn set_aside(dir: &Path, aside: &str) -> Result<(), WipeError> {
         }
     }
     files::sync_dir(&to)?;
-    files::sync_dir(dir)?;
-    Ok(())
+    files::sync_dir(dir)
 }
 
 /// Finishes a wipe that a crash interrupted.

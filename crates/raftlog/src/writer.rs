@@ -143,13 +143,9 @@ impl Writer {
         let mut bytes = first.write.entry_bytes();
         let mut group = vec![first];
         while bytes < GROUP_BYTES_MAX && group.len() < WRITES_QUEUED_MAX {
-            match self.requests.try_recv() {
-                Ok(request) => {
-                    bytes += request.write.entry_bytes();
-                    group.push(request);
-                }
-                Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
-            }
+            let Ok(request) = self.requests.try_recv() else { break };
+            bytes += request.write.entry_bytes();
+            group.push(request);
         }
         group
     }
@@ -255,10 +251,7 @@ impl Writer {
 
     /// Rejects all writes after a failure. A retry would be unsafe, because the kernel reports a lost page only once.
     fn check(&self) -> Result<(), LogError> {
-        match &self.failed {
-            None => Ok(()),
-            Some(_) => Err(self.stopped()),
-        }
+        if self.failed.is_some() { Err(self.stopped()) } else { Ok(()) }
     }
 
     fn stopped(&self) -> LogError {

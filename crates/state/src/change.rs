@@ -137,6 +137,21 @@ impl Object {
             Self::Config(c) => c.version,
         }
     }
+
+    #[must_use]
+    pub fn as_node(&self) -> Option<&Arc<Node>> {
+        if let Self::Node(node) = self { Some(node) } else { None }
+    }
+
+    #[must_use]
+    pub fn as_service(&self) -> Option<&Arc<Service>> {
+        if let Self::Service(service) = self { Some(service) } else { None }
+    }
+
+    #[must_use]
+    pub fn as_task(&self) -> Option<&Arc<Task>> {
+        if let Self::Task(task) = self { Some(task) } else { None }
+    }
 }
 
 impl Key {

@@ -150,7 +150,7 @@ pub struct Node {
     #[serde(default)]
     pub spec_version: Version,
     /// A unique number from 1, from which the node's VXLAN MAC address and link addresses derive. Zero until the planner allocates it.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub data_path_index: u32,
     /// The address for VXLAN traffic. `None` means the address in `api.status`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -242,7 +242,6 @@ pub struct Rollout {
     pub started: Timestamp,
     /// The number of outdated slots at the start. It is the denominator of the failure ratio.
     pub slots_total: u64,
-    /// The failed tasks of this update.
     #[serde(default)]
     pub failed: Vec<TaskId>,
     /// The start of the final monitor period. Unset while slots remain.
@@ -423,9 +422,4 @@ impl Task {
     pub fn open_ports(&self) -> &[PortConfig] {
         &self.status.port_status.ports
     }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
 }

@@ -250,16 +250,7 @@ impl State {
     /// Returns the stored version of an object. Templates have version zero.
     #[must_use]
     pub fn version(&self, key: Key) -> Option<Version> {
-        match key {
-            Key::Cluster => self.cluster.as_ref().map(|c| c.api.version),
-            Key::Node(id) => self.nodes.get(&id).map(|n| n.api.version),
-            Key::Service(id) => self.services.get(&id).map(|s| s.version),
-            Key::Task(id) => self.tasks.get(&id).map(|t| t.version),
-            Key::Spec(id) => self.specs.get(&id).map(|_| Version::default()),
-            Key::Network(id) => self.networks.get(&id).map(|n| n.version),
-            Key::Secret(id) => self.secrets.rows.get(&id).map(|s| s.version),
-            Key::Config(id) => self.configs.rows.get(&id).map(|c| c.version),
-        }
+        self.get(key).map(|object| object.version())
     }
 
     /// Stores an object, updates the indexes and returns the replaced object. The caller has checked the change.

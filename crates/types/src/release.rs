@@ -14,7 +14,6 @@ impl Release {
     /// Every manager knows the features of this release, so they need no gate.
     pub const FIRST: Self = Self::new(0, 1);
 
-    /// The release of this build.
     pub const CURRENT: Self =
         match (u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10), u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10)) {
             (Ok(major), Ok(minor)) => Self::new(major, minor),

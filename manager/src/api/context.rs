@@ -9,10 +9,10 @@ use crate::{
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use std::{sync::Arc, time::SystemTime};
+use std::sync::Arc;
 use swarm_pki::ClockFault;
 use swarm_protocol::DiagnoseRequest;
-use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, Timestamp};
+use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
 use tokio::sync::Mutex;
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
@@ -93,9 +93,5 @@ impl Context {
     #[must_use]
     pub fn with_renewal_window(self, renewal_window: RenewalWindow) -> Self {
         Self { renewal_window, ..self }
-    }
-
-    pub(super) fn now() -> Timestamp {
-        Timestamp::from_system(SystemTime::now())
     }
 }

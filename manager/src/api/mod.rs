@@ -35,4 +35,3 @@ pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub use serve::router;
 pub use status::ApiError;
-pub use swarm_types::validate::complete_swarm as with_cluster_defaults;

@@ -40,7 +40,7 @@ pub(super) fn task<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Task>, R
     let exact = TaskId::parse(input).ok().and_then(|id| state.task(id));
     let named = || {
         let id = TaskId::parse(input.rsplit('.').next()?).ok()?;
-        state.task(id).filter(|t| task_name(state, t).as_deref() == Some(input))
+        state.task(id).filter(|t| state.spec(t.spec).is_some_and(|spec| t.full_name(spec) == input))
     };
     match exact.or_else(named) {
         Some(task) => Ok(task),
@@ -64,10 +64,6 @@ pub(super) fn payload<'a, K: PayloadKind>(state: &'a State, input: &str) -> Resu
         Some(object) => Ok(object),
         None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input))),
     }
-}
-
-pub(super) fn task_name(state: &State, task: &Task) -> Option<String> {
-    state.spec(task.spec).map(|spec| task.full_name(spec))
 }
 
 fn single_match<'a, T>(kind: &'static str, input: &str, mut found: impl Iterator<Item = &'a Arc<T>>) -> Result<&'a Arc<T>, ResolveError> {

@@ -13,7 +13,7 @@ use crate::{
 };
 use axum::extract::State as AxumState;
 use http::StatusCode;
-use std::{sync::Arc, time::SystemTime};
+use std::sync::Arc;
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{CertificateRecord, NO_LEADER, paths};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
@@ -57,7 +57,7 @@ impl Authority {
 }
 
 async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), CallError> {
-    let now = Timestamp::from_system(SystemTime::now());
+    let now = crate::now();
     for _ in 0..ATTEMPTS_MAX {
         let state = store.state();
         let cluster = state.cluster().ok_or_else(no_cluster)?;
@@ -88,6 +88,7 @@ mod tests {
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use std::time::Duration;
+    use std::time::SystemTime;
     use swarm_pki::{NodeKey, Peer};
     use swarm_planner::remove_node;
     use swarm_protocol::RenewRequest;

@@ -137,6 +137,9 @@ mod tests {
         assert!(renewed.not_after > right_time + 89 * DAY);
         authority.renewal_window.open();
         let (_, renewed) = renew(&authority, NodeId::from_random([0; 16]), right_time).await;
-        assert!(renewed.is_valid_at(SystemTime::now()), "the operator says that the certificate is wrong, and not the clock");
+        assert!(
+            (renewed.not_before..=renewed.not_after).contains(&SystemTime::now()),
+            "the operator says that the certificate is wrong, and not the clock"
+        );
     }
 }

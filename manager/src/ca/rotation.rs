@@ -221,7 +221,7 @@ pub async fn run(store: Store) {
 }
 
 async fn finish(store: &Store, state: &State) -> Result<(), String> {
-    let now = Timestamp::from_system(SystemTime::now());
+    let now = crate::now();
     let Some(cluster) = plan_completion(state, now).map_err(|error| crate::chain(&error))? else { return Ok(()) };
     let digest = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map(|roots| roots.digest().hex()).unwrap_or_default();
     let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];

@@ -47,8 +47,7 @@ pub async fn renew(
     Extension(peer): Extension<Peer>,
     Json(request): Json<RenewRequest>,
 ) -> Result<Json<RenewResponse>, CallError> {
-    let identity = peer.identity().ok_or_else(|| CallError::new(StatusCode::FORBIDDEN, "a certificate is needed"))?;
-    authority.renew(identity, &request.csr).await.map(Json)
+    authority.renew(crate::call::caller(&peer)?, &request.csr).await.map(Json)
 }
 
 pub(super) fn renew_response(state: &State, node: &Node, certificate: String) -> Result<RenewResponse, CallError> {

@@ -66,7 +66,6 @@ impl Identity {
     }
 }
 
-/// The root CA of a new cluster.
 pub(super) struct NewRootCa {
     pub(super) roots: RootBundle,
     /// PEM; empty if an external CA holds the key.

@@ -147,7 +147,7 @@ async fn start(
         phase: phase.subscribe(),
         node_id: identity.node_id,
         cluster_id: identity.cluster_id,
-        raft: watch::Sender::new(Some(raft.clone())).subscribe(),
+        raft: raft.clone(),
         stop: Arc::clone(&stop),
         certs_changed: Arc::clone(&certs_changed),
         certs: certs.clone(),

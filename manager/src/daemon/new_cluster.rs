@@ -2,13 +2,13 @@
 
 use super::identity::{Identity, NewRootCa};
 use crate::{
-    api, ca,
+    ca,
     config::Config,
     raft::{Member, RaftNode},
     store::Leadership,
 };
 use anyhow::{Context, Result};
-use std::{net::SocketAddr, sync::Arc, time::SystemTime};
+use std::{net::SocketAddr, sync::Arc};
 use swarm_pki::{RootBundle, UnlockKey};
 use swarm_protocol::InitFile;
 use swarm_state::{Autolock, Batch, Change, Node, Object, State};
@@ -34,7 +34,7 @@ pub(super) async fn create_cluster(
     if store.state().cluster().is_some() {
         return Ok(());
     }
-    let now = Timestamp::from_system(SystemTime::now());
+    let now = crate::now();
     let cluster = swarm_state::Cluster {
         autolock: first_autolock(init),
         ..swarm_state::Cluster::new(new_swarm(identity.cluster_id, &init.request, &new_root.roots, now), new_root.ca_key.clone())
@@ -88,7 +88,7 @@ fn new_swarm(id: ClusterId, request: &InitRequest, roots: &RootBundle, now: Time
         version: Version::default(),
         created_at: now,
         updated_at: now,
-        spec: api::with_cluster_defaults(request.spec.clone()),
+        spec: swarm_types::validate::complete_swarm(request.spec.clone()),
         tls_info: TlsInfo {
             trust_root: info.trust_root,
             cert_issuer_subject: info.cert_issuer_subject,

@@ -58,7 +58,6 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Starts the dispatcher's loops.
     #[must_use]
     pub fn start(store: Store, link: Arc<dyn LeaderLink>, timing: Timing) -> Self {
         let loops = Loops::default();

@@ -145,7 +145,6 @@ impl DispatcherState {
         self.progress.send_replace(());
     }
 
-    /// Records the generation that a node has confirmed.
     pub(super) fn record_applied(&self, node_id: NodeId, session_id: SessionId, generation: u64) {
         let mut sessions = self.sessions.lock().expect("the lock is not poisoned");
         if let Some(entry) = sessions.get_mut(&node_id).filter(|e| e.session_id == session_id) {

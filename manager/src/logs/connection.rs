@@ -56,35 +56,31 @@ impl Connection {
         let node = incoming.node;
         let valid_for = incoming.valid_for;
         let mut received_data = false;
-        let end = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data)).await.unwrap_or(CloseReason::Expired);
+        let Err(end) = tokio::time::timeout(valid_for, self.serve(incoming, &mut received_data)).await.unwrap_or(Err(CloseReason::Expired));
         tracing::debug!(%node, reason = %end, "a log connection closed");
         received_data
     }
 
-    async fn serve(&self, mut incoming: IncomingConnection, received_data: &mut bool) -> CloseReason {
+    async fn serve(&self, mut incoming: IncomingConnection, received_data: &mut bool) -> Result<Infallible, CloseReason> {
         let mut decoder = FrameDecoder::with_max(LOG_MESSAGE_BYTES_MAX);
         let mut requested: HashMap<TaskId, Arc<TaskLogCursor>> = HashMap::new();
         let mut all = self.logs.watch();
         all.mark_changed();
-        if let Err(end) = send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await {
-            return end;
-        }
+        send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await?;
         loop {
             // Both branches are cancel-safe: a partial frame stays in the decoder.
-            let done = tokio::select! {
+            tokio::select! {
                 Ok(()) = all.changed() => {
                     let new = all.borrow_and_update()[requested.len()..].to_vec();
                     let remainders = remainders(&new);
                     requested.extend(new.into_iter().map(|log| (log.task, log)));
-                    if remainders.is_empty() { Ok(()) } else { send_command(&incoming.commands, &LogCommand::Read(remainders)).await }
+                    if !remainders.is_empty() {
+                        send_command(&incoming.commands, &LogCommand::Read(remainders)).await?;
+                    }
                 }
-                frame = next_frame(&mut decoder, &mut incoming.frames) => match frame {
-                    Ok(frame) => self.handle_frame(frame, &requested, &incoming.commands, received_data).await,
-                    Err(end) => Err(end),
-                },
-            };
-            if let Err(end) = done {
-                return end;
+                frame = next_frame(&mut decoder, &mut incoming.frames) => {
+                    self.handle_frame(frame?, &requested, &incoming.commands, received_data).await?;
+                }
             }
         }
     }

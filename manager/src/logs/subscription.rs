@@ -12,11 +12,11 @@ use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 use swarm_protocol::{LogOptions, logs::CHUNK_BYTES};
 use swarm_state::{Event, Key, Object, State, Task};
-use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId, Timestamp};
+use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId};
 use tokio::{
     sync::{Notify, broadcast, mpsc},
     task::{AbortHandle, Id as LoopId, JoinSet},
@@ -229,7 +229,7 @@ impl Subscription {
         if !self.query.stderr {
             return Ok(());
         }
-        let warning = self.format.warning(&format!("{INCOMPLETE}{reason}"), origin, Timestamp::from_system(SystemTime::now()));
+        let warning = self.format.warning(&format!("{INCOMPLETE}{reason}"), origin, crate::now());
         self.out.send(warning).await.map_err(|_| ClientDisconnected)
     }
 

@@ -29,7 +29,7 @@ use openraft::{
 use std::{net::SocketAddr, time::SystemTime};
 use swarm_pki::{Peer, PermissionDenied, RoleInState};
 use swarm_protocol::{AnnounceResponse, ErrorCode, MemberStatus, RaftJoinRequest, ReadIndexRequest, TargetMember};
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::NodeId;
 
 #[derive(Clone)]
 pub struct RaftRoutes {
@@ -251,7 +251,7 @@ pub async fn join(
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can join only for itself"));
     }
     request.addr = reachable_addr(&request.addr, from);
-    let now = Timestamp::from_system(SystemTime::now());
+    let now = crate::now();
     routes.membership.join(&request, now).await.map_err(membership_status)?;
     Ok(Msgpack(request.addr))
 }
@@ -277,7 +277,7 @@ pub async fn leave(
     if peer.identity().is_none_or(|i| i.node_id != node_id.as_str()) {
         return Err(CallError::new(StatusCode::FORBIDDEN, "a node can leave only for itself"));
     }
-    let now = Timestamp::from_system(SystemTime::now());
+    let now = crate::now();
     routes.membership.leave(node_id, now).await.map(Msgpack).map_err(membership_status)
 }
 

@@ -14,7 +14,7 @@
 use crate::{
     raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError},
     recovery::member::MemberFile,
-    store::{Leadership, ProposeError, Store},
+    store::{Leadership, ProposeError},
 };
 use anyhow::{Context, Result, bail};
 use openraft::{
@@ -23,7 +23,6 @@ use openraft::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
     num::NonZeroUsize,
     path::Path,
     sync::Arc,
@@ -55,11 +54,7 @@ pub(crate) fn begin(dir: &Path, member: &mut MemberFile) -> Result<()> {
 }
 
 fn remove(marker: &Path) -> Result<()> {
-    match fs::remove_file(marker) {
-        Ok(()) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("could not remove {}", marker.display())),
-    }
+    swarm_files::remove_if_exists(marker).with_context(|| format!("could not remove {}", marker.display()))
 }
 
 /// The last log id in the newest snapshot.
@@ -106,7 +101,8 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
     loop {
-        let changes = plan_new_cluster(&newest(&store).await?, own, raft.raft_id, addr, unix_time());
+        let state = store.linearizable().await.context("could not read the state")?;
+        let changes = plan_new_cluster(&state, own, raft.raft_id, addr, unix_time());
         if changes.is_empty() {
             break;
         }
@@ -125,10 +121,6 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
 /// Returns the microseconds from which a new epoch derives. Two managers that are forced at once must not get the same epoch.
 pub(crate) fn unix_time() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(0))
-}
-
-async fn newest(store: &Store) -> Result<State> {
-    store.linearizable().await.context("could not read the state")
 }
 
 /// Plans the node roles and the epoch of the new cluster.
@@ -184,6 +176,7 @@ mod tests {
     use futures_util::future::BoxFuture;
     use http::{Request, Response};
     use openraft::{SnapshotMeta, StoredMembership};
+    use std::{fs, io};
     use swarm_rpc::RpcError;
     use swarm_types::{Availability, Timestamp};
 

@@ -37,10 +37,7 @@ impl KnownManagers {
 
     /// Removes the file, if it exists.
     pub fn remove(dir: &Path) -> io::Result<()> {
-        match std::fs::remove_file(dir.join(FILE)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        swarm_files::remove_if_exists(&dir.join(FILE))
     }
 }
 

@@ -44,7 +44,6 @@ pub struct MemberFile {
     pub forcing: bool,
 }
 
-/// A rebuild in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebuild {
     /// A description of the damage.

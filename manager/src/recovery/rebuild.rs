@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use std::{fs, io, path::Path};
 use swarm_pki::CertStore;
 use swarm_protocol::EPOCH_FILE;
-use swarm_raftlog::{KeysError, LogError, SnapshotError, Wipe, set_aside, wipe};
+use swarm_raftlog::{KeysError, LogError, SnapshotError, set_aside, wipe};
 use swarm_types::NodeId;
 
 /// The name prefix of directories with damaged states.
@@ -79,7 +79,7 @@ pub fn ensure_member(config: &Config, founder: Option<NodeId>, certs: &CertStore
         bail!("{} has no member file, and neither --init nor --join was given", dir.display());
     }
     // Any files here remain from an earlier membership, and must not be used under the new id.
-    wipe(dir, Wipe::StateAndKeys).context("could not wipe an unfinished state")?;
+    wipe(dir).context("could not wipe an unfinished state")?;
     KnownManagers::remove(dir).context("could not remove the previous cluster's list of managers")?;
     if founder.is_some() {
         certs.wipe().context("could not wipe unfinished certificates")?;

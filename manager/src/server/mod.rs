@@ -159,10 +159,7 @@ async fn forwarded(api: Router, mut request: Request) -> Response {
         Err(error) => return CallError::new(StatusCode::BAD_REQUEST, format!("bad path: {error}")).into_response(),
     }
     request.extensions_mut().insert(crate::api::ForwardedMarker);
-    match api.oneshot(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
+    api.oneshot(request).await.into_response()
 }
 
 /// Decides which requests reach their handlers.

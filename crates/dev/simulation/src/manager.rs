@@ -215,7 +215,7 @@ fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Rol
         version: Version::default(),
         created_at: now,
         updated_at: now,
-        spec: api::with_cluster_defaults(SwarmSpec::default()),
+        spec: swarm_types::validate::complete_swarm(SwarmSpec::default()),
         tls_info: TlsInfo::default(),
         root_rotation_in_progress: false,
         data_path_port: 4789,

@@ -48,21 +48,21 @@ impl RootCa {
     /// Signs the name and key of `new` with this root, and returns the certificate as PEM. A node that presents it as an intermediate is
     /// accepted under both roots.
     pub fn cross_sign(&self, new: &RootBundle, now: SystemTime) -> Result<String, SignError> {
-        if self.not_after() <= now {
+        if self.not_after <= now {
             return Err(SignError::RootExpired);
         }
         let root = x509::parse(&new.certificates()[0]).map_err(|_| SignError::IssuerName)?;
         let start = now.checked_sub(NODE_BACKDATE).ok_or(SignError::Time)?;
         let mut params = CertificateParams::default();
         params.not_before = certificate_time(start).ok_or(SignError::Time)?;
-        params.not_after = certificate_time(x509::system_time(root.validity().not_after).min(self.not_after())).ok_or(SignError::Time)?;
+        params.not_after = certificate_time(x509::system_time(root.validity().not_after).min(self.not_after)).ok_or(SignError::Time)?;
         params.serial_number = Some(serial_number()?);
         params.distinguished_name = to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
         let key = SubjectPublicKeyInfo::from_der(root.public_key().raw).map_err(SignError::Sign)?;
-        let certificate = params.signed_by(&key, self.issuer()).map_err(SignError::Sign)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(SignError::Sign)?;
         let signed = x509::parse(certificate.der()).map_err(|_| SignError::IssuerName)?;
         // Chain building compares names byte for byte.
         let is_same =

@@ -59,7 +59,7 @@ pub fn check_issued(
 impl RootCa {
     /// Returns a CSR (PEM) for this root's name and key, for another CA to cross-sign.
     pub fn csr_pem(&self) -> Result<String, SignError> {
-        let root = x509::parse(self.certificate()).map_err(|_| SignError::IssuerName)?;
+        let root = x509::parse(&self.certificate).map_err(|_| SignError::IssuerName)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = to_distinguished_name(root.subject()).ok_or(SignError::IssuerName)?;
         let pair = KeyPair::from_pem(self.key_pem()).map_err(SignError::Sign)?;
@@ -69,7 +69,7 @@ impl RootCa {
     }
 
     pub fn common_name(&self) -> String {
-        let root = x509::parse(self.certificate()).ok();
+        let root = x509::parse(&self.certificate).ok();
         let name = root.as_ref().and_then(|root| root.subject().iter_common_name().next()?.as_str().ok());
         name.unwrap_or_default().to_owned()
     }
@@ -77,14 +77,11 @@ impl RootCa {
     /// Checks that `cross_signed` (PEM) is a CA certificate with this root's name and key, signed by a root in `old`.
     pub fn check_cross_signed(&self, cross_signed: &str, old: &RootBundle) -> Result<(), SignError> {
         let certificates = x509::certificates(cross_signed).map_err(|_| SignError::IssuerName)?;
-        let own = x509::parse(self.certificate()).map_err(|_| SignError::IssuerName)?;
+        let own = x509::parse(&self.certificate).map_err(|_| SignError::IssuerName)?;
         let cross = x509::parse(&certificates[0]).map_err(|_| SignError::IssuerName)?;
         let is_own = cross.subject().as_raw() == own.subject().as_raw() && cross.public_key().raw == own.public_key().raw;
-        let is_signed = old
-            .certificates()
-            .iter()
-            .filter_map(|der| x509::parse(der).ok())
-            .any(|root| cross.issuer().as_raw() == root.subject().as_raw() && cross.verify_signature(Some(root.public_key())).is_ok());
+        let is_signed =
+            old.certificates().iter().filter_map(|der| x509::parse(der).ok()).any(|root| crate::roots::signed_by(&cross, &root));
         if is_own && is_signed && cross.is_ca() { Ok(()) } else { Err(SignError::IssuerName) }
     }
 }

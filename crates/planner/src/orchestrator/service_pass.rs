@@ -96,7 +96,6 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         }
     }
 
-    /// Returns the template of new tasks.
     pub(crate) fn template(&self) -> Arc<Template> {
         Arc::clone(self.template.as_ref().expect("the state holds the template of every service"))
     }

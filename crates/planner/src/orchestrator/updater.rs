@@ -145,7 +145,6 @@ fn set_status(service: &mut Service, state: UpdateState, message: String, now: T
     }
 }
 
-/// The progress of an update in one slot.
 struct SlotProgress {
     key: SlotKey,
     /// The slot has an outdated task, or more than one desired task.

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{LogReader, RaftLog, SharedLog, hole, kind_of, open_entry};
 use crate::backend::{LogBackend, MetaKey};
-use crate::files::LOG_DIR;
+use crate::files::{self, LOG_DIR};
 use crate::seal::{KeyId, Label, Sealer};
 use crate::view::{LogView, TailEntry};
 use crate::writer::{LogStatus, WRITES_QUEUED_MAX, Writer};
@@ -63,7 +63,7 @@ fn start<C: RaftTypeConfig<NodeId = u64>>(backend: Box<dyn LogBackend>, sealer: 
     let path = backend.path().to_path_buf();
     let (log, writer) = prepare(backend, sealer, false)?;
     let started = std::thread::Builder::new().name("raftlog-writer".to_owned()).spawn(move || writer.run());
-    started.map_err(|source| LogError::File { action: "start the writer thread of", path, source })?;
+    started.map_err(files::failed("start the writer thread of", &path))?;
     Ok(log)
 }
 

@@ -137,10 +137,7 @@ impl ValueLog {
         let mut range = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         while range.first < purged.file_number.min(range.last) {
             let path = self.path(range.first);
-            match std::fs::remove_file(&path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed.map_err(files::failed("remove", &path))?,
-            }
+            swarm_files::remove_if_exists(&path).map_err(files::failed("remove", &path))?;
             range.first += 1;
         }
         let path = self.path(purged.file_number);

@@ -9,13 +9,8 @@ use crate::files::FileError;
 /// A snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("could not {action} {path}")]
-    File {
-        action: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error("chunk {chunk_index} of snapshot {path} fails authentication")]
     Corrupt { chunk_index: u64, path: PathBuf },
     #[error("metadata of snapshot {path} fails authentication")]
@@ -52,7 +47,7 @@ impl SnapshotError {
             | SnapshotError::CorruptMeta { .. }
             | SnapshotError::WrongLength { .. }
             | SnapshotError::NotASnapshot { .. } => true,
-            SnapshotError::File { .. }
+            SnapshotError::File(_)
             | SnapshotError::WrongKey { .. }
             | SnapshotError::DecodeMeta { .. }
             | SnapshotError::EncodeMeta { .. }
@@ -65,17 +60,11 @@ impl SnapshotError {
     }
 }
 
-impl From<FileError> for SnapshotError {
-    fn from(error: FileError) -> Self {
-        SnapshotError::File { action: error.action, path: error.path, source: error.source }
-    }
-}
-
 /// For `std::io::Read` and `Write`; the snapshot error is the source.
 impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         let kind = match &error {
-            SnapshotError::File { source, .. } => source.kind(),
+            SnapshotError::File(error) => error.source.kind(),
             SnapshotError::Stopped { .. } => io::ErrorKind::BrokenPipe,
             _ => io::ErrorKind::InvalidData,
         };

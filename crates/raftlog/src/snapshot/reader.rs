@@ -127,10 +127,6 @@ impl SnapshotFile {
         Ok((opened, meta))
     }
 
-    pub(super) fn size(&self) -> u64 {
-        self.size
-    }
-
     /// Reads from the first chunk on, independently of other readers.
     pub(super) fn reader(&self) -> SnapshotReader {
         SnapshotReader {

@@ -47,18 +47,11 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotSink<C> {
         if self.messages.send(Message::Commit).await.is_err() {
             return Err(self.failure().await);
         }
-        match self.outcome().await {
-            Ok(Some(stored)) => Ok(stored),
-            Ok(None) => Err(SnapshotError::stopped(&self.dir)),
-            Err(error) => Err(error),
-        }
+        self.outcome().await?.ok_or_else(|| SnapshotError::stopped(&self.dir))
     }
 
     async fn failure(&mut self) -> SnapshotError {
-        match self.outcome().await {
-            Err(error) => error,
-            Ok(_) => SnapshotError::stopped(&self.dir),
-        }
+        self.outcome().await.err().unwrap_or_else(|| SnapshotError::stopped(&self.dir))
     }
 
     async fn outcome(&mut self) -> Outcome<C> {

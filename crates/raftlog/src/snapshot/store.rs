@@ -50,7 +50,6 @@ struct SharedStore {
 
 #[derive(Debug)]
 struct FileIndex {
-    /// The sequence number of the next file.
     next_number: u64,
     /// Files that were written by this process or read to the end once.
     verified: BTreeSet<PathBuf>,
@@ -126,7 +125,7 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
                     break;
                 }
                 // A newer snapshot replaced this file after the directory was listed.
-                Err(SnapshotError::File { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                Err(SnapshotError::File(error)) if error.source.kind() == ErrorKind::NotFound => {}
                 Err(error) if error.needs_rebuild() => {
                     first_error.get_or_insert(error);
                     damaged.push(path);
@@ -247,12 +246,8 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
     fn drop_oldest(&self) -> Result<(), SnapshotError> {
         let dropped = self.surplus_files()?;
         for path in &dropped {
-            match std::fs::remove_file(path) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(files::failed("remove", path)(error).into());
-                }
-                _ => self.state().verified.remove(path),
-            };
+            swarm_files::remove_if_exists(path).map_err(files::failed("remove", path))?;
+            self.state().verified.remove(path);
         }
         if !dropped.is_empty() {
             files::sync_dir(&self.shared.dir)?;
@@ -286,11 +281,6 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
 impl<C: RaftTypeConfig<NodeId = u64>> StoredSnapshot<C> {
     pub fn meta(&self) -> &SnapshotMeta<u64, C::Node> {
         &self.meta
-    }
-
-    /// Size of the file in bytes; its content is a little less.
-    pub fn file_bytes(&self) -> u64 {
-        self.file.size()
     }
 
     pub fn path(&self) -> &Path {

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::common::*;
 use openraft::Vote;
 use openraft::storage::RaftLogStorage;
-use swarm_raftlog::{Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, Wipe, set_aside, wipe};
+use swarm_raftlog::{Keys, LogBackend, LogError, MetaKey, PurgeStep, SledBackend, StoredRecord, set_aside, wipe};
 
 /// Modifies the database directly.
 fn tamper(dir: &Path, change: impl FnOnce(&SledBackend)) {
@@ -128,8 +128,8 @@ async fn a_wrong_key_is_not_damage_and_a_wiped_member_starts_empty() {
     assert!(matches!(error, LogError::WrongKey { .. }), "{error}");
     assert!(!error.needs_rebuild());
 
-    wipe(dir.path(), Wipe::StateAndKeys).unwrap();
-    wipe(dir.path(), Wipe::StateAndKeys).unwrap();
+    wipe(dir.path()).unwrap();
+    wipe(dir.path()).unwrap();
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     let mut log = open(dir.path()).await;
     assert_eq!(last_log_id(&mut log).await, None);
@@ -186,7 +186,7 @@ async fn a_database_of_noise_is_an_error_and_not_a_panic() {
     let error = open_error(dir.path()).await;
     assert!(error.needs_rebuild(), "{error}");
 
-    wipe(dir.path(), Wipe::State).unwrap();
+    wipe(dir.path()).unwrap();
     let mut log = open(dir.path()).await;
     append(&mut log, small_entries(1, 0..1)).await;
 }

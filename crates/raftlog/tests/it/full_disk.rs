@@ -43,7 +43,7 @@ async fn fill_and_write(disk: &Disk) {
         // On a completely full disk the open fails without reporting damage.
         fill(&filler, 0);
         let error = open_error(&dir).await;
-        assert!(matches!(error, LogError::File { .. }) && !error.needs_rebuild(), "{error:?}");
+        assert!(matches!(error, LogError::File(_)) && !error.needs_rebuild(), "{error:?}");
         std::fs::remove_file(&filler).unwrap();
         let checked = expected.check(&dir).await;
         // The next round continues with the same log.

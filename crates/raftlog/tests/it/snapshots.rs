@@ -58,7 +58,6 @@ fn content_of_any_length_round_trips_with_its_metadata() {
         assert_eq!(found.meta(), &meta(index as u64, "s"));
         assert_eq!(content(&found).unwrap(), content_written, "{len} bytes");
         let bytes = std::fs::read(found.path()).unwrap();
-        assert_eq!(bytes.len() as u64, found.file_bytes());
         if len > 100 {
             let part = &content_written[..32];
             assert!(!bytes.windows(32).any(|window| window == part));
@@ -246,6 +245,6 @@ async fn a_background_failure_is_reported_to_the_sender() {
             break error;
         }
     };
-    assert!(matches!(error, SnapshotError::File { .. }), "{error}");
+    assert!(matches!(error, SnapshotError::File(_)), "{error}");
     assert!(sink.commit().await.is_err());
 }

@@ -9,7 +9,6 @@ use std::io::{self, BufRead, Read as _};
 
 /// The layout of the stream that this build writes.
 pub const FORMAT: u32 = 1;
-/// The version of this build.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Ends a complete stream, so that a client can detect truncation without decoding the state.
 pub const TRAILER: &[u8] = b"\nend of swarm backup\n";

@@ -90,7 +90,6 @@ pub struct CheckedNetwork {
     pub spec: NetworkSpec,
     /// The requested subnets. The allocator adds one for each enabled address family that has none.
     pub subnets: Vec<Subnet>,
-    /// The requested VNI.
     pub vni: Option<u32>,
 }
 

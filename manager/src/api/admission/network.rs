@@ -45,7 +45,7 @@ impl StatefulSteps for CheckedNetwork {
 
     /// The allocator checks the name, the subnets and the VNI while it allocates them.
     fn plan(&self, state: &State, (): ()) -> ApiResult<WritePlan<NetworkId>> {
-        let (id, guards, changes) = new_network(state, self, Context::now(), &mut rand::random::<[u8; 16]>)?;
+        let (id, guards, changes) = new_network(state, self, crate::now(), &mut rand::random::<[u8; 16]>)?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, id) })
     }
 }

@@ -60,7 +60,7 @@ impl StatefulSteps for UpdateNode {
 
     fn plan(&self, _: &State, mut node: Node) -> ApiResult<WritePlan<()>> {
         node.api.spec = self.spec.clone();
-        node.api.updated_at = Context::now();
+        node.api.updated_at = crate::now();
         node.spec_version = Version::default();
         Ok(WritePlan::new(vec![Change::update(Object::Node(Arc::new(node)))], ()))
     }

@@ -27,7 +27,7 @@ impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
             return Err(unsupported::SECRET_DRIVER.into());
         }
         check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
-        let now = Context::now();
+        let now = crate::now();
         Ok(Arc::new(PayloadObject { id: K::random(), version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
     }
 }
@@ -87,7 +87,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn plan(&self, _: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
         object.spec.labels.clone_from(&self.spec.labels);
-        object.updated_at = Context::now();
+        object.updated_at = crate::now();
         Ok(WritePlan::new(vec![Change::update(K::into_object(Arc::new(object)))], ()))
     }
 }

@@ -65,7 +65,7 @@ impl StatefulSteps for CreateService {
     }
 
     fn plan(&self, _: &State, spec: ServiceSpec) -> ApiResult<WritePlan<ServiceId>> {
-        let (id, mut changes) = new_service(spec, Context::now(), &mut rand::random::<[u8; 16]>);
+        let (id, mut changes) = new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
         Ok(WritePlan::new(changes, id))
     }
@@ -142,10 +142,10 @@ impl StatefulSteps for UpdateService {
 
     fn plan(&self, _: &State, ResolvedUpdate { service, spec }: ResolvedUpdate) -> ApiResult<WritePlan<ServiceId>> {
         if self.spec.is_none() {
-            let changes = rollback_service(&service, Context::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
+            let changes = rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
             return Ok(WritePlan::new(changes, service.id));
         }
-        let mut changes = update_service(&service, spec, Context::now(), &mut rand::random::<[u8; 16]>);
+        let mut changes = update_service(&service, spec, crate::now(), &mut rand::random::<[u8; 16]>);
         if self.auth.is_some() {
             set_registry_auth(&mut changes, self.auth.clone());
         } else if let Some(previous) = service.previous.as_ref().filter(|_| self.uses_previous_auth) {

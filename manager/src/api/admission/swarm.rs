@@ -89,7 +89,7 @@ impl StatefulSteps for UpdateSwarm {
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         cluster.api.spec = spec;
         cluster.spec_version = Version::default();
-        cluster.api.updated_at = Context::now();
+        cluster.api.updated_at = crate::now();
         rotate_tokens(&mut cluster.api, self.rotate_worker_token, self.rotate_manager_token)?;
         update_unlock_key(&mut cluster, self.rotate_unlock_key);
         if let Some((root, cross_signed)) = &self.new_root {

@@ -29,7 +29,7 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, state: &State) -> 
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
-        created_at: Context::now(),
+        created_at: crate::now(),
         cluster_id: require_cluster(state)?.id(),
         index: state.applied(),
         nodes: state.node_count(),
@@ -52,7 +52,7 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, state: &State) -> 
 /// Records the time of a backup for the metrics. The end of the stream proves nothing, because the client may fail to write its file.
 pub(crate) async fn record_saved(context: &Context) -> ApiResult {
     let plan = |state: &State| {
-        let cluster = Cluster { backed_up_at: Some(Context::now()), ..(**require_cluster(state)?).clone() };
+        let cluster = Cluster { backed_up_at: Some(crate::now()), ..(**require_cluster(state)?).clone() };
         Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], empty(StatusCode::OK)))
     };
     commit(&context.store, plan).await

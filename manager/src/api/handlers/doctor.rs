@@ -22,7 +22,7 @@ const ROOT_DAYS_MIN: u64 = 90;
 const SLOW_START: Duration = Duration::from_secs(60);
 
 pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult {
-    let now = Context::now();
+    let now = crate::now();
     let mut findings = check_quorum(&context.store.peers());
     findings.push(check_root(&require_cluster(state)?.api.tls_info.trust_root, now));
     findings.extend(check_tasks(state, now));

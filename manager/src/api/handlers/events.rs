@@ -21,7 +21,7 @@ const OTHER_FILTERS: &[&str] = &["event", "label", "scope", "type"];
 pub(crate) fn stream(context: &Context, request: &ApiRequest) -> ApiResult {
     let accepted: Vec<&str> = OBJECT_FILTERS.iter().chain(OTHER_FILTERS).copied().collect();
     let filters = Filters::parse(request.query.get("filters"), &accepted)?;
-    let now = Context::now();
+    let now = crate::now();
     let since = parse_time(request.query.get("since"), "since")?;
     let until = parse_time(request.query.get("until"), "until")?;
     if let (Some(since), Some(until)) = (since, until)

@@ -67,7 +67,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
 
 async fn commit_removal(context: &Context, target: &str) -> ApiResult<()> {
     let plan_write = |state: &State| {
-        let (guards, changes) = remove_network(state, resolve_network(state, target)?, Context::now())?;
+        let (guards, changes) = remove_network(state, resolve_network(state, target)?, crate::now())?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
     commit(&context.store, plan_write).await
@@ -82,7 +82,7 @@ struct PruneResponse {
 /// Removes unused networks, except the ingress network.
 pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult {
     let filters = Filters::parse(request.query.get("filters"), PRUNE_FILTERS)?;
-    let until = parse_until(&filters, Context::now())?;
+    let until = parse_until(&filters, crate::now())?;
     let state = linearizable_state(&context.store).await?;
     require_cluster(&state)?;
     let is_match = |network: &Network| {

@@ -95,7 +95,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
             return Err(ApiError::RemoveReady(node.id()));
         }
         // The removal orphans the node's tasks, which only the planner may do.
-        let changes = remove_node(state, node.id(), Context::now());
+        let changes = remove_node(state, node.id(), crate::now());
         Ok(WritePlan { by: Actor::Planner, guards: Vec::new(), changes, output: () })
     };
     commit(&context.store, plan_write).await?;

@@ -69,7 +69,7 @@ fn node_id(number: u8) -> NodeId {
 fn cluster() -> Cluster {
     let ca = RootCa::create(std::time::SystemTime::now()).unwrap();
     let api = Swarm {
-        spec: super::with_cluster_defaults(InitRequest::default().spec),
+        spec: swarm_types::validate::complete_swarm(InitRequest::default().spec),
         tls_info: TlsInfo { trust_root: ca.roots().pem().to_owned(), ..TlsInfo::default() },
         default_addr_pool: vec!["10.0.0.0/8".into()],
         join_tokens: Some(JoinTokens { worker: "worker-token".into(), manager: "manager-token".into() }),

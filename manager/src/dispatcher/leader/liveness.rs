@@ -72,7 +72,6 @@ impl Liveness {
         Self { nodes: nodes.map(|(id, down)| (id, entry(down))).collect(), earliest_deadline: Some(deadline) }
     }
 
-    /// A node opened a session.
     pub(super) fn registered(&mut self, node: NodeId, session: SessionId, grace: Duration, now: Timestamp) {
         self.set(node, NodeLiveness::Connected { session, confirmed_at: now, deadline: now.after(grace) });
     }

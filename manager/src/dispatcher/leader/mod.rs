@@ -98,9 +98,8 @@ impl LeaderHandle {
 
     pub(super) async fn handle(&self, message: LeaderMessage) -> LeaderResponse {
         let (response_tx, response_rx) = oneshot::channel();
-        let stopped = || LeaderResponse::Failed("the dispatcher stopped".into());
         if self.requests.send(LeaderRequest { message, response_tx }).await.is_err() {
-            return stopped();
+            return LeaderResponse::Failed("the dispatcher stopped".into());
         }
         // The loop drops pending requests when it loses leadership.
         response_rx.await.unwrap_or(LeaderResponse::NotLeader)
@@ -176,7 +175,6 @@ impl MonotonicClock {
     }
 }
 
-/// The leader's state for one term.
 struct LeaderTerm {
     store: Store,
     timing: Timing,

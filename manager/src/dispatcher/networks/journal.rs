@@ -64,10 +64,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
         match event.key {
             Key::Cluster => return None,
             Key::Node(id) => {
-                let addr = |o: &Option<Object>| match o {
-                    Some(Object::Node(n)) => n.manager_addr.clone(),
-                    _ => None,
-                };
+                let addr = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());
                 // Every node receives the list of managers.
                 if addr(&event.old) != addr(&event.new) {
                     return None;
@@ -76,13 +73,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             }
             Key::Task(_) => match (&event.old, &event.new) {
                 (Some(Object::Task(old)), Some(Object::Task(new))) if !affects_node(old, new) => {}
-                (old, new) => {
-                    for object in old.iter().chain(new) {
-                        if let Object::Task(task) = object {
-                            nodes.extend(task.node_id);
-                        }
-                    }
-                }
+                (old, new) => nodes.extend(old.iter().chain(new).filter_map(|object| object.as_task()?.node_id)),
             },
             Key::Network(_) => {
                 let is_ingress = |o: &Option<Object>| matches!(o, Some(Object::Network(n)) if n.spec.ingress && !n.is_removed());

@@ -39,8 +39,8 @@ impl ChangedRows {
     fn add_event(&mut self, event: &Event, state: &State) {
         match (&event.key, &event.old, &event.new) {
             (Key::Task(id), old, new) => {
-                let old = as_task(old.as_ref());
-                let new = as_task(new.as_ref());
+                let old = old.as_ref().and_then(Object::as_task);
+                let new = new.as_ref().and_then(Object::as_task);
                 if old.map(visible_fields) != new.map(visible_fields) {
                     let service = old.or(new).and_then(|t| t.service_id);
                     for network in old.into_iter().chain(new).flat_map(|t| &t.attachments).map(|a| a.network) {
@@ -51,15 +51,10 @@ impl ChangedRows {
                 }
             }
             (Key::Service(id), old, new) => {
-                let of = |o: &Option<Object>| match o {
-                    Some(Object::Service(s)) => Some((s.current.clone(), s.endpoint.clone())),
-                    _ => None,
-                };
+                let of = |o: &Option<Object>| o.as_ref()?.as_service().map(|s| (s.current.clone(), s.endpoint.clone()));
                 if of(old) != of(new) {
-                    for object in old.iter().chain(new) {
-                        if let Object::Service(service) = object {
-                            self.services.extend(networks_of_service(service).map(|network| (network, *id)));
-                        }
+                    for service in old.iter().chain(new).filter_map(Object::as_service) {
+                        self.services.extend(networks_of_service(service).map(|network| (network, *id)));
                     }
                     // Every node has the ingress network, so a service that was never on it must not change it.
                     if let (None, Some(ingress)) = (new, state.ingress())
@@ -77,10 +72,7 @@ impl ChangedRows {
                 }
             }
             (Key::Node(id), old, new) => {
-                let data_path_of = |o: &Option<Object>| match o {
-                    Some(Object::Node(node)) => data_path(node),
-                    _ => None,
-                };
+                let data_path_of = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|node| data_path(node));
                 if data_path_of(old) != data_path_of(new) {
                     self.nodes.insert(*id);
                 }
@@ -93,7 +85,6 @@ impl ChangedRows {
         self.networks.len() + self.endpoints.len() + self.services.len() + self.nodes.len()
     }
 
-    /// The networks on which something changed.
     pub(super) fn network_ids(&self) -> BTreeSet<NetworkId> {
         let endpoints = self.endpoints.iter().map(|(network, _)| *network);
         endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
@@ -295,11 +286,4 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 fn data_path(node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
     (node.data_path_index != 0).then_some(DataPathNode { node: node.id(), index: node.data_path_index, vtep, tunnel: node.tunnel })
-}
-
-fn as_task(object: Option<&Object>) -> Option<&std::sync::Arc<Task>> {
-    match object? {
-        Object::Task(task) => Some(task),
-        _ => None,
-    }
 }

@@ -135,7 +135,7 @@ impl Session {
         tracing::info!(%node_id, %session_id, %from, "session opened");
         let valid_for = peer.not_after.duration_since(SystemTime::now()).unwrap_or_default();
         let end = tokio::select! {
-            end = self.stream(node_id, session_id, &hello, frames, inbox) => Some(end),
+            Err(end) = self.stream(node_id, session_id, &hello, frames, inbox) => Some(end),
             () = tokio::time::sleep(valid_for) => None,
         };
         // Certificates are checked at the start of a request, and a session could outlive its certificate.
@@ -217,20 +217,14 @@ impl Session {
         hello: &Hello,
         mut frames: Frames,
         inbox: SessionInbox,
-    ) -> SessionEnd {
+    ) -> Result<Infallible, SessionEnd> {
         let SessionInbox { wake, mut closing, mut calls_rx } = inbox;
         let mut sent = SentAssignments::new(hello.generation);
         let mut draining = DrainFutures::new();
         let mut interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
-        if let Err(end) =
-            self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(interval), clock: self.shared.link.clock() }).await
-        {
-            return end;
-        }
+        self.send(&FromManager::Welcome { session_id, heartbeat_period: nanos(interval), clock: self.shared.link.clock() }).await?;
         self.wait_for_journal(hello.generation).await;
-        if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
-            return end;
-        }
+        self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
         let mut outbox = Outbox::new(Arc::clone(&self.shared), node_id);
         // Only messages from the agent reset the timeout.
         let mut received_at = Instant::now();
@@ -238,18 +232,18 @@ impl Session {
         loop {
             let timeout = self.shared.timing.session_timeout(&self.shared.store.state());
             tokio::select! {
-                reason = close_requested(&mut closing) => return SessionEnd::Close(reason),
+                reason = close_requested(&mut closing) => return Err(SessionEnd::Close(reason)),
                 // Dropping `next` loses nothing: whole frames stay in the decoder.
                 frame = tokio::time::timeout_at(received_at + timeout, self.next(&mut frames)) => match frame {
-                    Err(_) => return SessionEnd::Lost("no heartbeat in time".into()),
-                    Ok(Err(end)) => return end,
+                    Err(_) => return Err(SessionEnd::Lost("no heartbeat in time".into())),
+                    Ok(Err(end)) => return Err(end),
                     Ok(Ok(message)) => {
                         received_at = Instant::now();
                         if let FromAgent::Problems(problems) = &message {
                             reports_clock_fault = problems.iter().any(|problem| ClockFault::find_in(problem).is_some());
                         }
-                        if reports_clock_fault && let Err(end) = self.send(&FromManager::Clock(self.shared.link.clock())).await {
-                            return end;
+                        if reports_clock_fault {
+                            self.send(&FromManager::Clock(self.shared.link.clock())).await?;
                         }
                         match message {
                             FromAgent::Applied { generation } => {
@@ -260,42 +254,24 @@ impl Session {
                             FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
                             FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::Copy(copy)),
                             FromAgent::ImageList { request_id, images } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::List(images)),
-                            message => {
-                                if let Err(end) = handle_report(node_id, message, &mut outbox) {
-                                    return end;
-                                }
-                            }
+                            message => handle_report(node_id, message, &mut outbox)?,
                         }
                     }
                 },
                 () = wake.notified() => {
-                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
-                        return end;
-                    }
+                    self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
                     let new_interval = self.shared.timing.heartbeat_interval(&self.shared.store.state());
                     if new_interval != interval {
                         interval = new_interval;
-                        if let Err(end) = self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await {
-                            return end;
-                        }
+                        self.send(&FromManager::HeartbeatPeriod(nanos(interval))).await?;
                     }
                 }
                 Some(tasks) = draining.next(), if !draining.is_empty() => {
                     sent.release(&tasks);
-                    if let Err(end) = self.send_updates(&mut sent, &mut draining, node_id, session_id).await {
-                        return end;
-                    }
+                    self.send_updates(&mut sent, &mut draining, node_id, session_id).await?;
                 }
-                Some(call) = calls_rx.recv() => {
-                    if let Err(end) = self.send(&call).await {
-                        return end;
-                    }
-                }
-                acked = outbox.next_acked() => {
-                    if let Err(end) = self.send(&FromManager::StatusesAcked { seq: acked }).await {
-                        return end;
-                    }
-                }
+                Some(call) = calls_rx.recv() => self.send(&call).await?,
+                acked = outbox.next_acked() => self.send(&FromManager::StatusesAcked { seq: acked }).await?,
             }
         }
     }
@@ -373,7 +349,6 @@ impl Session {
         Ok(())
     }
 
-    /// Adds the session's epoch to a generation.
     fn in_epoch(&self, generation: Generation) -> Generation {
         Generation { epoch: self.epoch, ..generation }
     }

@@ -21,7 +21,7 @@ use roles::Step;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{MemberStatus, RaftJoinRequest, paths};
@@ -280,7 +280,7 @@ impl Membership {
     }
 
     async fn execute_step(&self, step: &Step) -> Result<(), MembershipError> {
-        let now = Timestamp::from_system(SystemTime::now());
+        let now = crate::now();
         let demote = |node: &mut Node| {
             (node.raft_id, node.manager_addr) = (None, None);
             node.role = Role::Worker;
@@ -389,10 +389,7 @@ impl Membership {
 
 /// Waits until a node is added or removed, its desired or current role changes, or events were missed.
 async fn role_changed(events: &mut broadcast::Receiver<Arc<Committed>>) {
-    let roles = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => Some((node.api.spec.role, node.role)),
-        _ => None,
-    };
+    let roles = |object: &Option<Object>| object.as_ref()?.as_node().map(|node| (node.api.spec.role, node.role));
     // A new worker needs no step, and each plan reads all nodes.
     let adds_worker = |event: &Event| event.old.is_none() && roles(&event.new) == Some((Role::Worker, Role::Worker));
     let changes_role = |event: &Event| matches!(event.key, Key::Node(_)) && roles(&event.old) != roles(&event.new) && !adds_worker(event);

@@ -41,7 +41,7 @@ pub struct Proposal {
 impl Proposal {
     pub(crate) fn new(batches: Vec<EncodedBatch>) -> Self {
         let count = u32::try_from(batches.len()).expect("an entry has a bounded number of batches");
-        let mut encoded = Vec::with_capacity(5 + batches.iter().map(EncodedBatch::byte_count).sum::<usize>());
+        let mut encoded = Vec::with_capacity(5 + batches.iter().map(|encoded| encoded.bytes.len()).sum::<usize>());
         encoded.push(ARRAY_32);
         encoded.extend_from_slice(&count.to_be_bytes());
         batches.iter().for_each(|batch| encoded.extend_from_slice(&batch.bytes));

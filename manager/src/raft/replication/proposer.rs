@@ -41,7 +41,7 @@ const EXPECTED_MAX: usize = 200;
 const WAIT_PER_CHANGE: Duration = Duration::from_micros(200);
 
 struct QueuedBatch {
-    batch: EncodedBatch,
+    encoded: EncodedBatch,
     result_tx: oneshot::Sender<Result<Version, ProposeError>>,
 }
 
@@ -68,9 +68,9 @@ impl Proposer {
     pub async fn propose(&self, batch: Batch) -> Result<Version, ProposeError> {
         let (result_tx, result_rx) = oneshot::channel();
         let closed = || ProposeError::Closed("the proposer stopped".into());
-        let batch = EncodedBatch::new(batch)?;
+        let encoded = EncodedBatch::new(batch)?;
         let _caller = Arc::downgrade(&self.callers);
-        self.queue.send(QueuedBatch { batch, result_tx }).await.map_err(|_| closed())?;
+        self.queue.send(QueuedBatch { encoded, result_tx }).await.map_err(|_| closed())?;
         result_rx.await.map_err(|_| closed())?
     }
 }
@@ -100,7 +100,7 @@ impl BatchCollector {
         let mut changes = 0;
         let mut bytes = 0;
         while let Some(queued) = next {
-            (changes, bytes) = (changes + queued.batch.change_count(), bytes + queued.batch.byte_count());
+            (changes, bytes) = (changes + queued.encoded.batch.changes.len(), bytes + queued.encoded.bytes.len());
             let is_full = batches.len() == BATCHES_PER_ENTRY_MAX || changes > CHANGES_PER_ENTRY_MAX || bytes > BYTES_PER_ENTRY_MAX;
             if is_full && !batches.is_empty() {
                 self.left_over = Some(queued);
@@ -126,7 +126,7 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
         let Some(mut batches) = collector.collect().await else { return };
         // The batch of a caller that gave up must not be stored.
         batches.retain(|queued| !queued.result_tx.is_closed());
-        let bytes: usize = batches.iter().map(|queued| queued.batch.byte_count()).sum();
+        let bytes: usize = batches.iter().map(|queued| queued.encoded.bytes.len()).sum();
         // The space is checked in advance, because a failed write stops the log.
         if disk_space.check(WriteClass::Addition, bytes as u64).is_err() {
             batches = reject_without_space(&disk_space, batches, bytes as u64);
@@ -134,7 +134,7 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
         if batches.is_empty() {
             continue;
         }
-        let (contents, senders): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.batch, w.result_tx)).unzip();
+        let (contents, senders): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.encoded, w.result_tx)).unzip();
         let truncations = pipeline.truncation_count();
         // Submitting in this loop keeps the entries in order. Only the wait is spawned.
         match raft.client_write_ff(Proposal::new(contents)).await {
@@ -165,7 +165,7 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
 fn reject_without_space(disk_space: &DiskSpace, batches: Vec<QueuedBatch>, bytes: u64) -> Vec<QueuedBatch> {
     let mut accepted = Vec::new();
     for waiting in batches {
-        match disk_space.check(waiting.batch.write_class(), bytes) {
+        match disk_space.check(WriteClass::of(&waiting.encoded.batch), bytes) {
             Ok(()) => accepted.push(waiting),
             // The caller may have given up.
             Err(error) => drop(waiting.result_tx.send(Err(ProposeError::DiskFull(error.to_string())))),
@@ -215,8 +215,8 @@ mod tests {
 
     fn queued(changes: usize) -> QueuedBatch {
         let changes = vec![Change::Delete { replaces: Version::default(), key: Key::Cluster }; changes];
-        let batch = EncodedBatch::new(Batch { by: Actor::Operator, guards: vec![], changes }).expect("is small");
-        QueuedBatch { batch, result_tx: oneshot::channel().0 }
+        let encoded = EncodedBatch::new(Batch { by: Actor::Operator, guards: vec![], changes }).expect("is small");
+        QueuedBatch { encoded, result_tx: oneshot::channel().0 }
     }
 
     /// Queues the batches while `others` writers wait for an earlier entry. Returns how many the entry takes, and how long it waits.
