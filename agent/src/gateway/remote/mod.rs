@@ -86,7 +86,7 @@ impl RemoteAccess<'_> {
         })?;
         // The engine words the error for an unknown name.
         let Some(container) = container else { return Ok(Delivery::ThisHost(request.into(), target.clone())) };
-        let target = target.at(format!("/containers/{}{suffix}", container.container_id)).with_query(&target.query);
+        let target = target.at(format!("/containers/{}{}", container.container_id, suffix.trim_end_matches('/'))).with_query(&target.query);
         if suffix == "/rename" {
             self.nodes.forget_created(&container.container_id);
         }
