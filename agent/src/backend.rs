@@ -18,6 +18,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use swarm_protocol::ErrorBody;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -188,6 +189,13 @@ pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
+}
+
+impl BufferedResponse {
+    /// Falls back on the status if the body is not Docker's error.
+    pub(crate) fn error_message(&self) -> String {
+        serde_json::from_slice::<ErrorBody>(&self.body).map_or_else(|_| self.status.to_string(), |body| body.message)
+    }
 }
 
 /// Sends a request without a body and buffers the response.

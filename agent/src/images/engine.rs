@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
-use swarm_protocol::{ErrorBody, images::ImageList};
+use swarm_protocol::images::ImageList;
 use swarm_types::Timestamp;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -139,7 +139,7 @@ impl ImageEngine {
         if response.status().is_success() {
             return Ok(response.into_body());
         }
-        Err(error_of(&backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?))
+        Err(ImageError::Engine(backend::collect(&self.0, response, RESPONSE_BYTES_MAX).await?.error_message()))
     }
 
     /// The engine responds with 200 before it knows the result, and reports a failed unpacking as mere progress.
@@ -170,11 +170,5 @@ impl ImageEngine {
 }
 
 fn body_of(response: BufferedResponse) -> Result<Bytes, ImageError> {
-    if response.status.is_success() { Ok(response.body) } else { Err(error_of(&response)) }
-}
-
-fn error_of(response: &BufferedResponse) -> ImageError {
-    ImageError::Engine(
-        serde_json::from_slice::<ErrorBody>(&response.body).map_or_else(|_| response.status.to_string(), |body| body.message),
-    )
+    if response.status.is_success() { Ok(response.body) } else { Err(ImageError::Engine(response.error_message())) }
 }

@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    Caller, ErrorBody,
+    Caller,
     node_stream::{AccessRecord, ContainerLocation},
     paths,
 };
@@ -183,8 +183,7 @@ impl NodeClient {
 
 /// Converts an error response of the manager or of a node.
 pub(crate) fn error_of(response: &BufferedResponse) -> ApiError {
-    let message = serde_json::from_slice::<ErrorBody>(&response.body).map_or_else(|_| response.status.to_string(), |body| body.message);
-    ApiError::new(response.status, message)
+    ApiError::new(response.status, response.error_message())
 }
 
 fn node_failure(node: NodeId, error: &BackendError) -> ApiError {

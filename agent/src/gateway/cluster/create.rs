@@ -40,7 +40,6 @@ use tokio::time::Instant;
 const FETCHES_MAX: usize = 4;
 
 impl ClusterSocket<'_> {
-    /// `POST /containers/create`
     pub(crate) async fn create_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         // A null in a map is a network or a volume without settings, so the body is not normalized.
         let config = serde_json::from_slice(&body::read(request.into_body()).await?).map(Value::Object);

@@ -1,14 +1,9 @@
 //! Evaluates the filters of a container list that the engine would answer wrongly: `is-task`, `network`, `publish` and `volume`.
 
-use crate::gateway::{
-    http::{
-        filters::Filters,
-        target::{query_pairs, with_parameter},
-    },
-    task_containers::is_task,
-};
+use crate::gateway::{http::filters::Filters, task_containers::is_task};
 use serde_json::Value;
 use std::ops::RangeInclusive;
+use swarm_engine_api::{Query, with_parameter};
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ContainerFilter {
@@ -44,8 +39,7 @@ impl ContainerFilter {
             filters.remove("expose");
         }
         let mut query = filters.replace_in(query);
-        let limit = query_pairs(&query).into_iter().find(|(key, _)| key == "limit");
-        own.limit = limit.and_then(|(_, text)| text.parse().ok()).filter(|limit| *limit > 0);
+        own.limit = Query::parse(&query).get("limit").parse().ok().filter(|limit| *limit > 0);
         if own.limit.is_some() {
             // A limit applies after the filters, and includes stopped containers.
             query = with_parameter(&with_parameter(&query, "limit", "0"), "all", "1");

@@ -14,7 +14,7 @@ use super::{
         filters::Filters,
         reply::{Body, parse_success},
         status::ApiError,
-        target::{Target, percent_encoded, query_pairs},
+        target::{Target, parameter, percent_encoded},
     },
     networks::{
         NetworkApi,
@@ -43,7 +43,6 @@ pub(crate) struct ContainerApi {
 }
 
 impl ContainerApi {
-    /// `GET /containers/json`
     pub(crate) async fn list(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         let (filter, query) = ContainerFilter::split_query(&self.with_copies_as_ancestors(&target.query).await?);
         self.fetch_edited(&target.with_query(query), |list, backing| {
@@ -72,7 +71,6 @@ impl ContainerApi {
         Ok(filters.replace_in(query))
     }
 
-    /// `GET /containers/{id}/json`
     pub(crate) async fn inspect(&self, target: &Target) -> Result<BufferedResponse, ApiError> {
         self.fetch_edited(target, |container, backing| {
             task_containers::edit_inspection(container);
@@ -96,7 +94,7 @@ impl ContainerApi {
     /// Clears the ids of a task in its image. The agent would otherwise take each container of that image for the task, and remove it.
     pub(crate) async fn commit(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let mut query = target.query.clone();
-        if let Some((_, container)) = query_pairs(&query).into_iter().find(|(key, value)| key == "container" && !value.is_empty()) {
+        if let Some(container) = parameter(target, "container") {
             // The commit itself reports a missing container.
             let inspected: Value = serde_json::from_slice(&self.engine.inspect_container(&container).await?.body).unwrap_or_default();
             if is_task(&inspected["Config"]) {

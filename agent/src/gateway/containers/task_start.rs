@@ -13,7 +13,6 @@ use serde_json::Value;
 use swarm_types::TaskId;
 
 impl ContainerApi {
-    /// `POST /containers/{name}/start` and `restart`
     pub(crate) async fn start(&self, request: Request<Incoming>, target: &Target, name: &str) -> Result<Response<Body>, ApiError> {
         let Some(files) = self.task_files.clone().filter(|files| files.is_used()) else {
             return self.engine.forward(request, target).await;

@@ -12,7 +12,7 @@ use crate::membership::{ManagerView, NodeView};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use std::time::Duration;
-use swarm_protocol::{Caller, ErrorBody, ManagerStatus};
+use swarm_protocol::{Caller, ManagerStatus};
 use swarm_types::{Finding, LocalNodeState};
 use tokio::time::timeout;
 
@@ -63,9 +63,7 @@ impl HostApi {
         let response = timeout(CLUSTER_TIMEOUT, self.manager.fetch(Method::GET, &target, caller, Bytes::new())).await;
         let response = response.ok().flatten().ok_or("the manager of this node does not respond")?;
         if !response.status.is_success() {
-            return Err(
-                serde_json::from_slice::<ErrorBody>(&response.body).map_or_else(|_| response.status.to_string(), |body| body.message)
-            );
+            return Err(response.error_message());
         }
         serde_json::from_slice(&response.body).map_err(|error| error.to_string())
     }

@@ -7,7 +7,7 @@ use crate::gateway::{
         proxy,
         reply::{self, Body},
         status::ApiError,
-        target::Target,
+        target::{Target, parameter, with_parameter},
     },
 };
 use crate::membership::ManagerView;
@@ -62,7 +62,6 @@ impl HostApi {
             host: self.clone(),
             caller: caller.cloned(),
             target: target.clone(),
-            pairs: pairs_of(&target.query),
             lines: cluster,
             is_resubscribed: false,
             sent: SentEvents::new(since_of(&target.query).unwrap_or(now)),
@@ -95,8 +94,6 @@ struct ClusterEvents {
     host: HostApi,
     caller: Option<Caller>,
     target: Target,
-    /// The client's query parameters except `since`.
-    pairs: Vec<String>,
     /// The current subscription.
     lines: Option<BoxStream<'static, Result<Bytes, hyper::Error>>>,
     is_resubscribed: bool,
@@ -108,7 +105,7 @@ impl ClusterEvents {
     /// Returns the next complete lines, or `None` at the end.
     async fn next(&mut self) -> Option<Bytes> {
         // With `until` the manager closes the stream itself, and may still send past events after the engine has finished.
-        let has_end = self.pairs.iter().any(|pair| pair.starts_with("until=") && pair != "until=");
+        let has_end = parameter(&self.target, "until").is_some();
         loop {
             let Some(lines) = &mut self.lines else {
                 tokio::select! {
@@ -136,9 +133,9 @@ impl ClusterEvents {
 
     async fn subscribe(&mut self) {
         let since = self.sent.since(Timestamp::from_system(SystemTime::now()).as_nanos());
-        let since = format!("since={}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
-        let query = self.pairs.iter().cloned().chain([since]).collect::<Vec<_>>().join("&");
-        let response = self.host.cluster_events(&self.target.with_query(format!("?{query}")), self.caller.as_ref()).await;
+        let since = format!("{}.{:09}", since.div_euclid(1_000_000_000), since.rem_euclid(1_000_000_000));
+        let query = with_parameter(&self.target.query, "since", &since);
+        let response = self.host.cluster_events(&self.target.with_query(query), self.caller.as_ref()).await;
         let response = response.filter(|response| response.status().is_success());
         self.lines = response.map(|response| lines(response.into_body().boxed_unsync()).boxed());
     }
@@ -206,12 +203,6 @@ impl SentEvents {
     }
 }
 
-/// Returns the encoded parameters except `since`.
-fn pairs_of(query: &str) -> Vec<String> {
-    let pairs = query.trim_start_matches('?').split('&');
-    pairs.filter(|pair| !pair.is_empty() && !pair.starts_with("since=")).map(str::to_owned).collect()
-}
-
 /// Converts `since` from fractional seconds to nanoseconds.
 fn since_of(query: &str) -> Option<i64> {
     let text = query.trim_start_matches('?').split('&').find_map(|pair| pair.strip_prefix("since="))?;
@@ -269,6 +260,5 @@ mod tests {
         assert_eq!(sent.record(&again.into(), true), later);
         assert_eq!(sent.since(now), 280_000_000_000);
         assert_eq!(sent.since(300_000_000_000), 180_000_000_000, "the other clock may be ahead");
-        assert_eq!(pairs_of("?until=9&since=95.5&filters=x"), ["until=9", "filters=x"]);
     }
 }

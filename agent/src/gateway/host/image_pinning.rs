@@ -40,7 +40,6 @@ pub(crate) struct ImagePinning {
 }
 
 impl ImagePinning {
-    /// `GET /distribution/{name}/json`
     pub(crate) async fn distribution(
         &self,
         request: Request<Incoming>,

@@ -15,7 +15,7 @@ use crate::gateway::{
         body,
         reply::{Body, parse_success, relay},
         status::ApiError,
-        target::{Target, query_pairs},
+        target::{Target, query_pairs, with_parameter},
     },
     task_containers::is_task,
 };
@@ -42,7 +42,6 @@ const BIRDS: [&str; 16] = [
 ];
 
 impl NetworkApi {
-    /// `POST /containers/create`
     pub(crate) async fn create_container(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
         let Some(networks) = &self.networks else { return self.engine.forward(request, target).await };
         let bytes = body::read(request.into_body()).await?;
@@ -95,7 +94,6 @@ impl NetworkApi {
         Ok(relay(response))
     }
 
-    /// `POST /networks/{id}/connect`
     pub(crate) async fn connect(&self, request: Request<Incoming>, target: &Target, requested: &str) -> Result<Response<Body>, ApiError> {
         let Some(networks) = &self.networks else { return self.engine.forward(request, target).await };
         let bytes = body::read(request.into_body()).await?;
@@ -220,9 +218,8 @@ fn ensure_name(query: &str) -> (String, String) {
     let adjective = ADJECTIVES[number as usize % ADJECTIVES.len()];
     let bird = BIRDS[(number >> 8) as usize % BIRDS.len()];
     let name = format!("{adjective}_{bird}_{:04x}", number >> 16);
-    let others = query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty() && !pair.starts_with("name="));
-    let pairs: Vec<_> = others.map(str::to_owned).chain([format!("name={name}")]).collect();
-    (name, format!("?{}", pairs.join("&")))
+    let query = with_parameter(query, "name", &name);
+    (name, query)
 }
 
 /// Returns the user's DNS servers.
@@ -364,7 +361,7 @@ mod tests {
     fn a_container_without_a_name_gets_one() {
         assert_eq!(ensure_name("?name=web&x=1"), ("web".to_owned(), "?name=web&x=1".to_owned()));
         let (name, query) = ensure_name("?platform=linux&name=");
-        assert_eq!(query, format!("?platform=linux&name={name}"));
+        assert_eq!(query, format!("?name={name}&platform=linux"));
         assert!(name.split('_').count() == 3, "{name}");
     }
 

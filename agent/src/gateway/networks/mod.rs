@@ -63,7 +63,6 @@ pub(crate) struct NetworkApi {
 }
 
 impl NetworkApi {
-    /// `GET /networks`
     pub(crate) async fn list(&self, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
         let engine = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
         if !engine.status.is_success() {

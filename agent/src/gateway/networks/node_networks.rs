@@ -17,18 +17,13 @@ const PEER_NAME_CHARACTERS: usize = 12;
 
 /// Applies the filters of `GET /networks`, which the engine has validated. Every network of a node is in use, so none is dangling.
 pub(super) fn list<'a>(view: &'a NetworkView, node_local: impl Iterator<Item = &'a Network>, filters: &Filters) -> Vec<&'a Network> {
-    let accepts = |key: &str, is_match: &dyn Fn(&str) -> bool| {
-        let words = filters.words(key);
-        words.is_empty() || words.into_iter().any(is_match)
-    };
-    let finds = |pattern: &str, text: &str| regex_lite::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(text));
     let is_match = |network: &&Network| {
-        accepts("driver", &|word| word == network.driver)
-            && accepts("scope", &|word| word == network.scope)
-            && accepts("id", &|word| finds(word, &network.id))
-            && accepts("name", &|word| finds(word, &network.name))
-            && accepts("type", &|word| word == "custom")
-            && accepts("dangling", &|word| matches!(word, "0" | "false"))
+        filters.matches_exactly("driver", &network.driver)
+            && filters.matches_exactly("scope", &network.scope)
+            && filters.matches_regex("id", &network.id)
+            && filters.matches_regex("name", &network.name)
+            && filters.matches_exactly("type", "custom")
+            && (filters.matches_exactly("dangling", "0") || filters.matches_exactly("dangling", "false"))
             && has_all(&json!(network.labels), &filters.words("label"))
     };
     view.tables.values().filter_map(|table| table.network.api.as_deref()).chain(node_local).filter(is_match).collect()
