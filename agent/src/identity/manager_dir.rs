@@ -6,10 +6,10 @@
 use crate::identity::record::RECORD_FILE;
 use std::{
     fs::{self, File},
-    io::{self, ErrorKind},
+    io,
     path::{Path, PathBuf},
 };
-use swarm_files::{rename_durably, sync_dir};
+use swarm_files::{ignore_not_found, rename_durably, sync_dir};
 use swarm_pki::CertStore;
 use swarm_protocol::EPOCH_FILE;
 use swarm_types::Finding;
@@ -102,13 +102,6 @@ impl ManagerDir {
 fn copy_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::copy(from, to)?;
     File::open(to)?.sync_all()
-}
-
-fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }
 
 #[cfg(test)]

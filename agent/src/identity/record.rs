@@ -3,12 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs,
-    io::{self, ErrorKind},
+    fs, io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
-use swarm_files::{Durability, FileMode, replace_file, sync_dir};
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file, sync_dir};
 use swarm_protocol::Generation;
 use swarm_types::{ClusterId, NodeId, RemoteManager};
 
@@ -152,11 +151,7 @@ impl RecordFile {
 
     /// Returns `None` if the host is not in a swarm.
     pub fn load(&self) -> Result<Option<NodeRecord>, RecordError> {
-        let text = match fs::read(&self.path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(self.io_error("read", source)),
-        };
+        let Some(text) = ignore_not_found(fs::read(&self.path)).map_err(|source| self.io_error("read", source))? else { return Ok(None) };
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }

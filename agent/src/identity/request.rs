@@ -114,10 +114,7 @@ const TOKEN_NEEDED: &str = "rpc error: code = InvalidArgument desc = A valid joi
 /// Rejects an advertise address that is neither an interface nor an IP address. Docker silently selects another address in that case.
 pub fn plan_join(request: &JoinRequest, default_advertise: &str, interfaces: &[Interface]) -> Result<JoinPlan, JoinError> {
     let listen = address::complete("ListenAddr", &request.listen_addr)?;
-    let mut remotes = Vec::new();
-    for remote in &request.remote_addrs {
-        remotes.push(address::complete("remoteAddr", remote)?);
-    }
+    let remotes = request.remote_addrs.iter().map(|remote| address::complete("remoteAddr", remote)).collect::<Result<Vec<_>, _>>()?;
     let remote = remotes.into_iter().next().ok_or(JoinError::NoRemote)?;
     let listen = address::listen(&listen, interfaces)?;
     let advertise = if request.advertise_addr.is_empty() && default_advertise.is_empty() {

@@ -28,6 +28,7 @@ use crate::{
     worker::WorkerHandle,
 };
 use addresses::AddressCheckTimer;
+use futures_util::future::OptionFuture;
 use lifecycle::ManagerLifecycle;
 use manager::{data_path_addr, local_manager_addresses};
 use session_runner::SessionRunner;
@@ -185,22 +186,12 @@ impl Member {
             Err(LoopExit("the manager's supervisor"))
         };
         let opened = subscriptions.worker.borrow().clone();
-        let worker = async {
-            match opened {
-                Some(worker) => worker.ended().await,
-                None => std::future::pending().await,
-            }
-        };
-        let session = async {
-            match &mut self.session {
-                Some((session, _)) => drop(session.await),
-                None => std::future::pending().await,
-            }
-        };
+        let worker = OptionFuture::from(opened.as_ref().map(WorkerHandle::ended));
+        let session = OptionFuture::from(self.session.as_mut().map(|(session, _)| session));
         tokio::select! {
             _ = &mut self.renewal => return Err(LoopExit("the certificate renewal")),
-            () = session => return Err(LoopExit("the manager session")),
-            () = worker => return Err(LoopExit("the worker")),
+            Some(_) = session => return Err(LoopExit("the manager session")),
+            Some(()) = worker => return Err(LoopExit("the worker")),
             Ok(()) = subscriptions.node_config.changed() => {}
             Ok(()) = subscriptions.session.changed() => {}
             Ok(()) = subscriptions.renewal.changed() => {}

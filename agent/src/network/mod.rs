@@ -230,13 +230,9 @@ impl Networks {
     /// On failure it logs the error and returns `None`; the node then cannot use encrypted networks.
     #[must_use]
     pub fn tunnel_end(&self) -> Option<TunnelEndpoint> {
-        match self.tunnel.key.ensure() {
-            Ok(key) => Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port }),
-            Err(error) => {
-                tracing::error!(%error, "this host has no key for encrypted networks");
-                None
-            }
-        }
+        let key =
+            self.tunnel.key.ensure().inspect_err(|error| tracing::error!(%error, "this host has no key for encrypted networks")).ok()?;
+        Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port })
     }
 
     /// The newest generation that DNS and the load balancers reflect. Errors keep it from advancing; warnings do not.

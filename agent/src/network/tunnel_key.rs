@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use swarm_dataplane::PrivateKey;
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 
 pub(crate) const FILE: &str = "tunnel.key";
 const KEY_BYTES: usize = 32;
@@ -31,11 +31,7 @@ impl KeyFile {
     }
 
     pub(crate) fn load(&self) -> io::Result<Option<PrivateKey>> {
-        let bytes = match fs::read(&self.path) {
-            Ok(bytes) => zeroize::Zeroizing::new(bytes),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let Some(bytes) = ignore_not_found(fs::read(&self.path))?.map(zeroize::Zeroizing::new) else { return Ok(None) };
         let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice());
         let key = key.map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("{} is not a valid key", self.path.display())))?;
         Ok(Some(PrivateKey::from_bytes(key)))

@@ -9,6 +9,7 @@ use crate::{
     supervisor::{ManagerState, StopMode},
     watch_ext::send_if_changed,
 };
+use futures_util::future::OptionFuture;
 use std::time::Duration;
 use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId};
 use tokio::{
@@ -149,10 +150,6 @@ impl NodeLoop {
             State::Failed { retry_at, .. } => *retry_at,
             State::Inactive { .. } | State::Joining(_) | State::Member(_) | State::Locked(_) => None,
         };
-        let alarm = async |at: Option<Instant>| match at {
-            Some(at) => sleep_until(at).await,
-            None => std::future::pending().await,
-        };
         let change = async {
             match &mut self.state {
                 State::Inactive { .. } | State::Failed { .. } => std::future::pending().await,
@@ -177,8 +174,8 @@ impl NodeLoop {
         tokio::select! {
             command = self.commands.recv() => Event::Command(command),
             event = change => event,
-            () = alarm(request_deadline) => Event::Changed,
-            () = alarm(due) => Event::Changed,
+            Some(()) = OptionFuture::from(request_deadline.map(sleep_until)) => Event::Changed,
+            Some(()) = OptionFuture::from(due.map(sleep_until)) => Event::Changed,
         }
     }
 

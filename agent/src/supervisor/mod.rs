@@ -272,20 +272,10 @@ fn with_log(what: String, log: &LogFile) -> String {
 /// Returns `None` if the manager does not respond.
 pub async fn status(socket: &std::path::Path) -> Option<ManagerStatus> {
     let endpoint = Endpoint::Unix(socket.to_owned());
-    let response = match backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await {
-        Ok(response) => response,
-        Err(error) => {
-            tracing::trace!(%error, "the manager does not respond");
-            return None;
-        }
-    };
-    match serde_json::from_slice(&response.body) {
-        Ok(status) => Some(status),
-        Err(error) => {
-            tracing::warn!(%error, status = %response.status, "the manager's status cannot be read");
-            None
-        }
-    }
+    let response = backend::fetch(&endpoint, Method::GET, paths::INTERNAL_STATUS, STATUS_TIMEOUT, STATUS_BYTES_MAX).await;
+    let response = response.inspect_err(|error| tracing::trace!(%error, "the manager does not respond")).ok()?;
+    let parsed = serde_json::from_slice::<ManagerStatus>(&response.body);
+    parsed.inspect_err(|error| tracing::warn!(%error, status = %response.status, "the manager's status cannot be read")).ok()
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -169,13 +169,7 @@ impl ManagerProcess {
     /// Returns the exit code if it is known. Cancel-safe.
     pub(super) async fn wait_for_exit(&mut self) -> Option<i32> {
         match &mut self.child {
-            Some(child) => match child.wait().await {
-                Ok(status) => status.code(),
-                Err(error) => {
-                    tracing::warn!(%error, "could not wait for the manager");
-                    None
-                }
-            },
+            Some(child) => child.wait().await.inspect_err(|error| tracing::warn!(%error, "could not wait for the manager")).ok()?.code(),
             None => {
                 while self.identity.is_alive() {
                     sleep(EXIT_POLL_INTERVAL).await;
@@ -212,14 +206,9 @@ impl ManagerProcess {
 }
 
 fn lock_holder(lock: &Path) -> Option<i32> {
-    let file = match File::open(lock) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-        Err(error) => {
-            tracing::warn!(%error, path = %lock.display(), "could not check whether a manager runs");
-            return None;
-        }
-    };
+    let opened = swarm_files::ignore_not_found(File::open(lock));
+    let file =
+        opened.inspect_err(|error| tracing::warn!(%error, path = %lock.display(), "could not check whether a manager runs")).ok()??;
     let mut held = WHOLE_FILE;
     if let Err(errno) = fcntl(&file, FcntlArg::F_GETLK(&mut held)) {
         tracing::warn!(%errno, path = %lock.display(), "could not check whether a manager runs");

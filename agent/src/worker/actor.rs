@@ -9,7 +9,9 @@ use super::{
     watcher::ENGINE_BACKOFF,
 };
 use crate::{
-    executor::{ContainerConfig, Executor, ExecutorError, FilesError, NodeContext, Phase, RunningStatus, TaskFile, task_files},
+    executor::{
+        ContainerConfig, ContainerId, Executor, ExecutorError, FilesError, NodeContext, Phase, RunningStatus, TaskFile, task_files,
+    },
     network::NetworkConfig,
 };
 use std::sync::Arc;
@@ -149,12 +151,17 @@ impl Actor {
 
     async fn perform(&mut self, effect: Action, progress: &mut LoopState) {
         let is_inspection = effect == Action::Inspect;
-        let result = match effect {
-            Action::EnsureImage => self.ensure_image(progress).await,
-            Action::Create => self.create(progress).await,
-            Action::Start => self.start().await,
-            Action::Stop => self.stop().await,
-            Action::Remove => self.remove().await,
+        let container = self.record.container.clone();
+        let result = match (effect, container) {
+            (Action::EnsureImage, _) => self.ensure_image(progress).await,
+            (Action::Create, _) => self.create(progress).await,
+            (Action::Start, Some(id)) => self.start(id).await,
+            (Action::Stop, Some(id)) => self.stop(id).await,
+            (Action::Remove, Some(id)) => self.remove(id).await,
+            (Action::Start | Action::Stop | Action::Remove, None) => {
+                self.observed = Observation::Stale;
+                Ok(())
+            }
             _ => self.inspect().await,
         };
         match result {
@@ -227,11 +234,7 @@ impl Actor {
         Ok(())
     }
 
-    async fn start(&mut self) -> Result<(), StepError> {
-        let Some(id) = self.record.container.clone() else {
-            self.observed = Observation::Stale;
-            return Ok(());
-        };
+    async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
         self.ensure_files().await?;
         let started = self.context.executor.start(&id).await;
         self.observed = Observation::Stale;
@@ -251,11 +254,7 @@ impl Actor {
         self.context.executor.write_files(self.id, &files).await.map_err(StepError::classify)
     }
 
-    async fn stop(&mut self) -> Result<(), StepError> {
-        let Some(id) = self.record.container.clone() else {
-            self.observed = Observation::Stale;
-            return Ok(());
-        };
+    async fn stop(&mut self, id: ContainerId) -> Result<(), StepError> {
         let executor = Arc::clone(&self.context.executor);
         let grace = self.record.grace;
         tokio::select! {
@@ -268,11 +267,7 @@ impl Actor {
         }
     }
 
-    async fn remove(&mut self) -> Result<(), StepError> {
-        let Some(id) = self.record.container.clone() else {
-            self.observed = Observation::Stale;
-            return Ok(());
-        };
+    async fn remove(&mut self, id: ContainerId) -> Result<(), StepError> {
         let executor = Arc::clone(&self.context.executor);
         tokio::select! {
             biased;

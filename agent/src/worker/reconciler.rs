@@ -313,9 +313,8 @@ impl Reconciler {
         }
     }
 
-    fn assign(&mut self, assign: Assignment) -> Result<(), AssignmentError> {
+    fn assign(&mut self, mut assign: Assignment) -> Result<(), AssignmentError> {
         let complete = assign.from.is_none();
-        let mut assign = assign;
         let payloads = std::mem::take(&mut assign.payloads);
         let mut view = self.view.clone();
         let applied = view.apply(assign)?;

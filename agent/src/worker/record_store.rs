@@ -16,6 +16,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use swarm_files::ignore_not_found;
 use swarm_protocol::{
     AgentView, AssignedTask, Generation, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, SharedSpec,
 };
@@ -320,10 +321,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
 
 /// Renames a corrupt database. Only the most recent one is kept.
 fn quarantine(dir: &Path, destination: &Path) -> std::io::Result<()> {
-    match fs::remove_dir_all(destination) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_not_found(fs::remove_dir_all(destination))?;
     fs::rename(dir, destination)?;
     make_private(dir)
 }
@@ -336,11 +334,8 @@ fn make_private(dir: &Path) -> std::io::Result<()> {
 
 /// Deletes a database that is no longer updated, so that a restarted agent does not trust stale records.
 pub(super) fn discard(dir: &Path) {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::error!(dir = %dir.display(), %error, "could not delete the stale task records");
-        }
-        _ => {}
+    if let Err(error) = ignore_not_found(fs::remove_dir_all(dir)) {
+        tracing::error!(dir = %dir.display(), %error, "could not delete the stale task records");
     }
 }
 

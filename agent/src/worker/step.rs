@@ -1,7 +1,7 @@
 //! Decides the next action for one task from its record, its goal and its observed container. Performs no I/O.
 
 use super::record::{TaskRecord, Transition};
-use crate::executor::{Container, Health, Phase};
+use crate::executor::{Container, ExitStatus, Health, Phase};
 use swarm_types::TaskState;
 
 /// The desired state of a task, reduced to the cases that a node distinguishes. It only goes forward.
@@ -147,7 +147,7 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             Phase::Created if input.start_blocked => Action::Wait,
             Phase::Created => Action::Start,
-            Phase::Exited(_) => Action::Transition(after_exit(record, container)),
+            Phase::Exited(exit) => Action::Transition(after_exit(record, exit)),
             Phase::Running(running) => match running.health {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
                     Action::Transition(Transition::to(TaskState::Running, "started"))
@@ -166,7 +166,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             // This is not the container that ran, and a task never runs twice.
             Phase::Created => Action::Transition(after_loss(record, input)),
-            Phase::Exited(_) => Action::Transition(after_exit(record, container)),
+            Phase::Exited(exit) => Action::Transition(after_exit(record, exit)),
             Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => stop_unhealthy(record),
             Phase::Running(running) if running.health == Health::StaleSocket && input.has_assignment => Action::MarkUnhealthy,
             Phase::Running(running) => {
@@ -187,8 +187,7 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
 }
 
 /// The texts are Docker's.
-fn after_exit(record: &TaskRecord, container: &Container) -> Transition {
-    let Phase::Exited(exit) = &container.phase else { unreachable!("only called for containers that ended") };
+fn after_exit(record: &TaskRecord, exit: &ExitStatus) -> Transition {
     let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
     match (exit.exit_code, cause) {
         (0, "") => Transition::to(TaskState::Complete, "finished"),

@@ -4,7 +4,7 @@
 //! stream.
 
 use crate::executor::{ContainerEvent, Executor, ExecutorError, ExecutorFuture, ListedContainer};
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, future::OptionFuture};
 use std::{sync::Arc, time::Duration};
 use swarm_types::{Backoff, NodeId};
 use tokio::sync::{Notify, mpsc, watch};
@@ -93,7 +93,7 @@ async fn watch_connection(
                 listing = Some(executor.list_containers(node_id));
                 continue;
             }
-            list = await_listing(&mut listing) => match list {
+            Some(list) = OptionFuture::from(listing.as_mut()) => match list {
                 Ok(list) => {
                     listing = None;
                     if let Some(connected) = connected.take() {
@@ -107,13 +107,5 @@ async fn watch_connection(
         if updates_tx.send(update).await.is_err() {
             return Disconnect::WorkerStopped;
         }
-    }
-}
-
-/// Stays pending while no list is in progress.
-async fn await_listing(listing: &mut Option<ExecutorFuture<'_, Vec<ListedContainer>>>) -> Result<Vec<ListedContainer>, ExecutorError> {
-    match listing {
-        Some(listing) => listing.await,
-        None => std::future::pending().await,
     }
 }

@@ -96,9 +96,14 @@ fn directory_of(path: &Path) -> &Path {
 
 /// Removes a file. A missing file is not an error.
 pub fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        result => result,
+    ignore_not_found(fs::remove_file(path)).map(drop)
+}
+
+/// Turns the error of a missing file into `None`.
+pub fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
 }
 

@@ -161,10 +161,7 @@ fn port_name(port: &PortConfig) -> String {
 fn port_bindings(ports: &[PortConfig]) -> Option<PortMap> {
     let mut bindings = PortMap::new();
     for port in ports {
-        let host_port = match port.published_port {
-            0 => None,
-            fixed => Some(fixed.to_string()),
-        };
+        let host_port = (port.published_port != 0).then(|| port.published_port.to_string());
         let binding = PortBinding { host_ip: None, host_port };
         bindings.entry(port_name(port)).or_default().get_or_insert_default().push(binding);
     }

@@ -20,6 +20,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
+use swarm_files::ignore_not_found;
 use swarm_pki::tmpfs;
 use swarm_types::TaskId;
 
@@ -188,10 +189,7 @@ fn transient(what: &str, source: io::Error) -> ExecutorError {
 
 /// Includes unfinished directories.
 fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
-    let entries = match fs::read_dir(root) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
+    let Some(entries) = ignore_not_found(fs::read_dir(root))? else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     for entry in entries {
         let path = entry?.path();
@@ -203,10 +201,7 @@ fn task_directories(root: &Path) -> io::Result<Vec<(TaskId, PathBuf)>> {
 
 /// Also removes a symbolic link, without following it.
 fn remove_directory(directory: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_not_found(fs::remove_dir_all(directory)).map(drop)
 }
 
 fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Starts>) -> io::Result<Vec<Mount>> {

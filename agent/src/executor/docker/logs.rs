@@ -85,15 +85,10 @@ pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogO
 }
 
 fn query(options: &LogOptions) -> String {
-    let flag = |on: bool| u8::from(on);
-    let LogOptions { follow, stdout, stderr, details, .. } = *options;
+    let [follow, stdout, stderr, details] = [options.follow, options.stdout, options.stderr, options.details].map(u8::from);
     let tail = options.tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let nanos = options.since.as_nanos();
     let since = if nanos <= 0 { String::new() } else { format!("&since={}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000) };
-    let follow = flag(follow);
-    let stdout = flag(stdout);
-    let stderr = flag(stderr);
-    let details = flag(details);
     format!("timestamps=1&follow={follow}&stdout={stdout}&stderr={stderr}&details={details}&tail={tail}{since}")
 }
 

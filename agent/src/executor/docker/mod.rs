@@ -41,7 +41,7 @@ use bollard::{
 };
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
 use driver_check::EngineDriver;
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, TryFutureExt as _, stream::BoxStream};
 use socket_mounts::ApiSockets;
 use std::{
     collections::{BTreeSet, HashMap},
@@ -232,10 +232,8 @@ impl DockerExecutor {
         let engine = self.client.engine().await?;
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        match engine.docker().list_containers(Some(options)).await {
-            Ok(list) => Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect()),
-            Err(error) => Err(self.client.classify_error(&engine, error)),
-        }
+        let list = engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+        Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect())
     }
 
     fn notify_log_readers(&self, id: &ContainerId) {
@@ -416,20 +414,13 @@ impl Executor for DockerExecutor {
             let engine = self.client.engine().await?;
             let docker = engine.docker().clone();
             let events = docker.events(Some(events_options(node)));
-            Ok::<_, ExecutorError>((engine, events))
+            Ok::<_, ExecutorError>(events.filter_map(move |event| {
+                let event = event.map_err(|error| self.client.classify_error(&engine, error));
+                let converted = event.map(|message| container_event(&message)).transpose();
+                std::future::ready(converted)
+            }))
         };
-        futures_util::stream::once(stream)
-            .flat_map(move |connected| match connected {
-                Err(error) => futures_util::stream::iter([Err(error)]).boxed(),
-                Ok((engine, events)) => events
-                    .filter_map(move |event| {
-                        let event = event.map_err(|error| self.client.classify_error(&engine, error));
-                        let converted = event.map(|message| container_event(&message)).transpose();
-                        std::future::ready(converted)
-                    })
-                    .boxed(),
-            })
-            .boxed()
+        stream.try_flatten_stream().boxed()
     }
 }
 

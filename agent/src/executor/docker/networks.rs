@@ -6,7 +6,7 @@
 
 use super::{
     DockerExecutor,
-    client::{Engine, status_of},
+    client::Engine,
     container_state::is_task,
     create_body::{NetworkSetup, endpoints},
     node_local::{self, LABEL_OWNER},
@@ -168,10 +168,7 @@ impl DockerExecutor {
         (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
         request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
         request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
-        match engine.docker().create_network(request).await {
-            Ok(created) => Ok(created.id),
-            Err(error) => Err(self.client.classify_error(engine, error)),
-        }
+        Ok(engine.docker().create_network(request).await.map_err(|error| self.client.classify_error(engine, error))?.id)
     }
 
     /// Does nothing if the container has already run.
@@ -277,10 +274,7 @@ impl EngineNetworks for DockerExecutor {
             if is_needed() || !self.release_network(&engine, id, evict).await? {
                 return Ok(false);
             }
-            match engine.docker().remove_network(id).await {
-                Err(error) if status_of(&error) != Some(404) => Err(self.client.classify_error(&engine, error)),
-                _ => Ok(true),
-            }
+            self.ignore_not_found(&engine, engine.docker().remove_network(id).await).map(|()| true)
         })
     }
 }

@@ -95,9 +95,7 @@ impl Driver {
             }
             fs::remove_file(&journal)
         };
-        if let Err(error) = replay.await
-            && error.kind() != io::ErrorKind::NotFound
-        {
+        if let Err(error) = swarm_files::ignore_not_found(replay.await) {
             tracing::warn!(%error, path = %journal.display(), "could not replay the journal of the network driver's standby process");
         }
     }

@@ -35,10 +35,7 @@ impl Netns {
     pub fn find(name: &str) -> Result<Option<Self>, Error> {
         let path = Path::new(NETNS_DIR).join(name);
         // An interrupted creation leaves a plain file.
-        match is_pinned(&path) {
-            true => Self::open(&path).map(Some),
-            false => Ok(None),
-        }
+        is_pinned(&path).then(|| Self::open(&path)).transpose()
     }
 
     /// Opens the namespace of a network, if it exists.
@@ -78,11 +75,7 @@ impl Netns {
     /// Lists the namespaces whose names start with `prefix`.
     pub fn names(prefix: &str) -> Result<Vec<String>, Error> {
         let failed = |source| Error::Namespace { action: "list", path: NETNS_DIR.into(), source };
-        let entries = match fs::read_dir(NETNS_DIR) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed(error)),
-        };
+        let Some(entries) = swarm_files::ignore_not_found(fs::read_dir(NETNS_DIR)).map_err(failed)? else { return Ok(Vec::new()) };
         let mut names = Vec::new();
         for entry in entries {
             let name = entry.map_err(failed)?.file_name();

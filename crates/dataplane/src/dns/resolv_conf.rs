@@ -28,11 +28,8 @@ impl ResolvConf {
 
     /// Returns the servers in file order, or none if the file does not exist.
     pub(crate) fn servers(&self) -> io::Result<Arc<[SocketAddr]>> {
-        let stamp = match fs::metadata(&self.path) {
-            Ok(metadata) => stamp(&metadata),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Arc::default()),
-            Err(error) => return Err(error),
-        };
+        let Some(metadata) = swarm_files::ignore_not_found(fs::metadata(&self.path))? else { return Ok(Arc::default()) };
+        let stamp = stamp(&metadata);
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, servers)) = &*read
             && *at == stamp

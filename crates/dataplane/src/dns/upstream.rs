@@ -135,9 +135,7 @@ async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
 /// Sends a length-prefixed message in one write.
 pub(crate) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-    let mut framed = Vec::with_capacity(2 + message.len());
-    framed.extend_from_slice(&length.to_be_bytes());
-    framed.extend_from_slice(message);
+    let framed = [&length.to_be_bytes()[..], message].concat();
     stream.write_all(&framed).await
 }
 
