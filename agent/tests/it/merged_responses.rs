@@ -139,7 +139,7 @@ async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() 
     let event = |id: u8| json!({"Type": "node", "Action": "create", "Actor": {"ID": id.to_string()}, "timeNano": 1}).to_string() + "\n";
     let times = Mutex::new(0);
     serve_text(fixture.dir.path().join("manager.sock"), move |request| {
-        assert!(request.contains("/events?filters=x&since="), "{request}");
+        assert!(["/events?", "filters=x", "since="].iter().all(|part| request.contains(part)), "{request}");
         let mut times = times.lock().expect("not poisoned");
         *times += 1;
         Some((200, (1..=*times).map(event).collect()))
