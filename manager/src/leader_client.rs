@@ -174,7 +174,7 @@ impl LeaderLink for LeaderClient {
     }
 
     fn clock(&self) -> Option<Timestamp> {
-        self.membership.clock_fault().is_none().then(|| crate::now())
+        self.membership.clock_fault().is_none().then(crate::now)
     }
 
     fn wait_for_remote_drain<'a>(&'a self, removal: &'a EndpointsRemoved) -> LinkFuture<'a, ()> {
