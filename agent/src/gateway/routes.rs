@@ -100,7 +100,7 @@ const ROUTES: &[Route] = &[
     route("GET", "/containers/{container}/archive", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("copy-from")),
     route("PUT", "/containers/{container}/archive", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("copy-to")),
     route("GET", "/containers/{container}/logs", ALL, Read, Engine).remote(HOST_CLUSTER, Some("logs")),
-    route("GET", "/containers/{container}/top", ALL, Read, Engine).remote(HOST_CLUSTER, Some("top")),
+    route("GET", "/containers/{container}/top", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("top")),
     route("POST", "/containers/{container}/exec", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("exec")),
     route("POST", "/containers/{container}/attach", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("attach")),
     route("CONNECT", "/containers/{container}/attach", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("attach")),
@@ -121,7 +121,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/containers/{container}/update", ALL, Deploy, Engine).remote(CLUSTER, Some("update")),
     route("POST", "/containers/{container}/pause", ALL, Deploy, Engine).remote(CLUSTER, Some("pause")),
     route("POST", "/containers/{container}/unpause", ALL, Deploy, Engine).remote(CLUSTER, Some("unpause")),
-    route("GET", "/containers/{container}/changes", ALL, Read, Engine).remote(CLUSTER, Some("diff")),
+    route("GET", "/containers/{container}/changes", ALL, Exec, Engine).remote(CLUSTER, Some("diff")),
     route("GET", "/containers/{container}/export", ALL, Exec, Engine).remote(CLUSTER, Some("export")),
     // The engine also knows a container by the name of a link, such as `web/db`.
     route("GET", "/containers/{path}/json", HOST, Read, InspectContainer),
@@ -261,7 +261,7 @@ pub(super) enum MergedRequest {
     Network,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) struct Route {
     method: &'static str,
     /// `{name}` is one segment, and `{path}` may contain slashes. `{container}` is one segment after optional slashes, because the engine
@@ -333,7 +333,7 @@ mod tests {
         for route in ROUTES {
             let path = route.path.replace("{path}", "a/b").replace("{name}", "a").replace("{container}", "a");
             let method = route.method.replace('*', "PATCH").parse().expect("a method");
-            let is_found = |socket: &Socket| std::ptr::eq(Route::find(*socket, &method, &path).0.path, route.path);
+            let is_found = |socket: &Socket| Route::find(*socket, &method, &path).0 == route;
             assert!(route.sockets.iter().any(is_found), "{route:?}");
             assert!(route.remote_sockets.iter().all(|socket| route.sockets.contains(socket) && *socket != NodeStream), "{route:?}");
         }
@@ -400,7 +400,7 @@ mod tests {
             (Host, "GET /networks/a/connect", "Read Network a/connect"),
             (Host, "POST /networks/a/b/connect", "Deploy Connect a/b"),
             (Host, "POST /networks/connect", "Admin Engine"),
-            (Host, "GET /containers/nodes/top", "Read Engine remote nodes"),
+            (Host, "GET /containers/nodes/top", "Exec Engine remote nodes"),
             (Host, "GET /containers//web/attach/ws", "Exec Engine remote web"),
             (Host, "GET /containers/web/db/json", "Read InspectContainer web/db"),
             (Host, "POST /containers/web/start", "Deploy StartContainer web"),
