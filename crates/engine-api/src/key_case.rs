@@ -5,7 +5,8 @@ use serde_json::{Map, Value};
 /// Gives the keys that match `names` that spelling, so that a lookup in `value` finds what dockerd finds. Returns whether it changed a key.
 ///
 /// `path` leads to the objects. It consists of keys that are separated by slashes, and `*` stands for every key. An array stands for each of
-/// its items. Of several spellings of one name only one remains, the exact one if it is present.
+/// its items. Several spellings of one name become one key. Go also merges their objects, but lets the later scalar win. `Value`
+/// has no order, so the exact spelling wins here.
 pub fn canonicalize_keys(value: &mut Value, path: &str, names: &[&str]) -> bool {
     let (step, rest) = path.split_once('/').unwrap_or((path, ""));
     let mut is_changed = false;
@@ -26,9 +27,19 @@ pub(crate) fn rename_fields(fields: &mut Map<String, Value>, names: &[&str]) -> 
     let renames: Vec<_> = inexact.filter_map(|key| Some((key.clone(), *names.iter().find(|name| is_spelling_of(key, name))?))).collect();
     for (key, name) in &renames {
         let value = fields.remove(key).unwrap_or_default();
-        fields.entry(*name).or_insert(value);
+        add_missing(fields.entry(*name).or_insert(Value::Null), value);
     }
     !renames.is_empty()
+}
+
+fn add_missing(kept: &mut Value, other: Value) {
+    match (kept, other) {
+        (Value::Object(kept), Value::Object(other)) => {
+            other.into_iter().for_each(|(key, value)| add_missing(kept.entry(key).or_insert(Value::Null), value));
+        }
+        (kept @ Value::Null, other) => *kept = other,
+        _ => {}
+    }
 }
 
 /// Go folds case by the rules of Unicode, in which the long s and the Kelvin sign equal ASCII letters.
@@ -53,6 +64,7 @@ mod tests {
             ("", json!({"Links": 1}), json!({"Links": 1})),
             ("", json!({"LINKS": 1, "Links": 2, "links": 3}), json!({"Links": 2})),
             ("", json!({"LINKS": 1, "links": 3}), json!({"Links": 1})),
+            ("", json!({"Links": {"a": 1}, "links": {"a": 2, "b": 3}}), json!({"Links": {"a": 1, "b": 3}})),
             ("", json!({"Lin\u{212a}\u{17f}": 1}), json!({"Links": 1})),
             ("A", json!({"A": [{"links": 1}, 2, {"LINKS": 3}], "links": 4}), json!({"A": [{"Links": 1}, 2, {"Links": 3}], "links": 4})),
             ("A/*", json!({"A": {"links": {"links": 1}, "b": null}}), json!({"A": {"links": {"Links": 1}, "b": null}})),
