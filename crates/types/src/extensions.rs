@@ -79,7 +79,9 @@ mod tests {
 
     #[test]
     fn a_malformed_label_is_reported_and_sets_nothing() {
-        for (value, expected) in [("0.10", Some(Release::new(0, 10))), ("", None), ("1", None), ("0.2.1", None), ("v0.2", None)] {
+        for (value, expected) in
+            [("0.10", Some(Release::new(0, 10))), ("", None), ("1", None), ("0.2.1", None), ("v0.2", None), ("+0.2", None), ("0.02", None)]
+        {
             let labels = [("swarm.min-release", value), ("swarm.cronjob.enable", "?")].map(|(name, value)| (name.into(), value.into()));
             let (extensions, malformed) = Extensions::parse(&labels.into());
             assert_eq!((extensions.min_release, malformed.len()), (expected, usize::from(expected.is_none())), "{value}");

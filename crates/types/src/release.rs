@@ -29,7 +29,8 @@ impl Release {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
-        Some(Self::new(major.parse().ok()?, minor.parse().ok()?))
+        // Rust also parses `+1` and `01`.
+        Some(Self::new(major.parse().ok()?, minor.parse().ok()?)).filter(|release| release.to_string() == text)
     }
 
     /// Returns the release of a full version, such as `0.2.1` or `0.2.0-rc.1`.
