@@ -50,7 +50,7 @@ pub enum CaError {
     Time,
     #[error("could not use the root certificate")]
     Roots(#[from] RootsError),
-    #[error("the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 4096 bits")]
+    #[error("the root key must be an unencrypted PEM key: ECDSA P-256, ECDSA P-384, or RSA with 2048 to 8192 bits")]
     Key,
     #[error("the root key belongs to none of the root certificates")]
     KeyMismatch,
