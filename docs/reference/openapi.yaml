@@ -17,7 +17,7 @@ info:
     operation fails on a worker.
 servers:
   - url: http://localhost
-    description: The Unix socket /run/swarm/swarm.sock. The host name is ignored.
+    description: The Unix socket /run/swarm/swarm.sock. The host name is ignored. The cluster socket rejects restore and reconnect with 501.
 paths:
   /swarm/doctor:
     get:
