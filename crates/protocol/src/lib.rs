@@ -22,6 +22,7 @@ pub mod network;
 pub mod node_stream;
 pub mod paths;
 pub mod payloads;
+pub mod proxy;
 pub mod raft;
 pub mod session;
 mod shared_delta;

@@ -62,6 +62,12 @@ impl State {
         self.cluster.as_ref()
     }
 
+    /// Returns the settings of the reverse proxy while it is on.
+    #[must_use]
+    pub fn proxy(&self) -> Option<&swarm_types::ProxySpec> {
+        self.cluster.as_ref()?.api.spec.proxy.as_deref().filter(|proxy| proxy.enabled)
+    }
+
     /// Returns the release that every manager must have. It never decreases.
     #[must_use]
     pub fn min_release(&self) -> Release {

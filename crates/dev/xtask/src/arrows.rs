@@ -19,14 +19,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-engine-api", &["swarm-types"]),
     ("swarm-state", &["swarm-types"]),
     ("swarm-planner", &["swarm-types", "swarm-state"]),
-    ("swarm-protocol", &["swarm-types"]),
+    ("swarm-routing", &["swarm-types"]),
+    ("swarm-protocol", &["swarm-types", "swarm-routing"]),
     ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
-    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose"]),
+    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose", "swarm-routing"]),
     (
         "swarm-agent",
         &[
@@ -49,6 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-files",
             "swarm-state",
             "swarm-planner",
+            "swarm-routing",
             "swarm-raftlog",
             "swarm-pki",
             "swarm-protocol",
@@ -65,7 +67,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation"];
 
 /// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
-const PURE: &[&str] = &["swarm-types", "swarm-engine-api", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-template"];
+const PURE: &[&str] =
+    &["swarm-types", "swarm-engine-api", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-routing", "swarm-template"];
 
 /// A pure crate must not depend on these, even transitively.
 const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];

@@ -6,6 +6,7 @@ pub mod mount;
 pub mod network;
 pub mod node;
 pub mod payload;
+pub(crate) mod proxy;
 pub mod service;
 pub mod swarm;
 pub mod task;

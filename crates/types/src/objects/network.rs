@@ -10,8 +10,8 @@ pub const OPTION_ENCRYPTED: &str = "encrypted";
 pub const OPTION_MTU: &str = "com.docker.network.driver.mtu";
 /// The network option that fixes the VNIs, as a comma-separated list.
 pub const OPTION_VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
-/// The largest VNI of a network. The next one is reserved: hosts use it to reach the ingress network on other nodes.
-pub const VXLAN_ID_MAX: u32 = (1 << 24) - 2;
+/// The largest VNI of a network. The next two are reserved for the reverse proxy and for the routing mesh.
+pub const VXLAN_ID_MAX: u32 = (1 << 24) - 3;
 /// An option of the ingress network. With `false`, tasks see the address of the entry node instead of the client's, as in Docker.
 pub const OPTION_PRESERVE_CLIENT_IP: &str = "preserve-client-ip";
 /// The networks that every engine has. A task can use them without a cluster network.

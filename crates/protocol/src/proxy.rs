@@ -1,0 +1,147 @@
+//! The configuration of the reverse proxy as a node receives it, and the messages of the proxy's control socket.
+
+use imbl::{OrdMap, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc};
+use swarm_routing::Route;
+use swarm_types::{NetworkId, NodeId, ProxySpec, ServiceId, TaskId};
+
+/// Everything that one proxy serves. It has private keys, so no node writes it to disk. Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ProxyConfig {
+    /// `enabled` says whether this node runs a proxy.
+    pub spec: Arc<ProxySpec>,
+    /// By [`Route::name`].
+    pub routes: OrdMap<String, Arc<Route>>,
+    pub tasks: OrdMap<TaskId, Arc<RoutedTask>>,
+    /// By the lower-case name that the certificate serves: a host, a wildcard such as `*.example.com`, or an IP address. The empty name
+    /// serves the clients that no other name matches.
+    pub certificates: OrdMap<String, Arc<KeyedCertificate>>,
+    /// By the lower-case name that the ACME server validates.
+    pub challenges: OrdMap<String, Arc<Challenge>>,
+}
+
+/// A task of a service that a route leads to. It is listed from its assignment until it ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutedTask {
+    pub service: ServiceId,
+    pub node: NodeId,
+    /// The network of `address`. Subnets never overlap, so the address is unique in the cluster.
+    pub network: NetworkId,
+    pub address: Ipv4Addr,
+    pub is_encrypted: bool,
+    /// The TCP ports that the proxies may connect to.
+    pub ports: BTreeSet<u16>,
+    pub readiness: Readiness,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Readiness {
+    /// The task is running, healthy and desired to run.
+    InService,
+    /// An update is starting the task. A request may wait for it if no other task is in service.
+    Expected,
+    OutOfService,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedCertificate {
+    /// PEM, the leaf first.
+    pub chain: String,
+    /// PEM.
+    pub key: String,
+}
+
+impl fmt::Debug for KeyedCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyedCertificate(redacted)")
+    }
+}
+
+/// The response to a pending ACME challenge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Challenge {
+    /// RFC 8555, section 8.3.
+    Http01 { token: String, key_authorization: String },
+    /// The certificate for the ALPN protocol `acme-tls/1` (RFC 8737).
+    TlsAlpn01(KeyedCertificate),
+}
+
+/// The new and modified entries of a map, and `None` for each removed one.
+pub type MapDelta<K, V> = Vec<(K, Option<V>)>;
+
+/// Returns the changes that turn `old` into `new`. The cost follows the changes if one map derives from the other.
+#[must_use]
+pub fn diff_maps<K: Ord + Clone, V: PartialEq + Clone>(old: &OrdMap<K, V>, new: &OrdMap<K, V>) -> MapDelta<K, V> {
+    let to_entry = |item: DiffItem<'_, '_, K, V>| match item {
+        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key.clone(), Some(value.clone())),
+        DiffItem::Remove(key, _) => (key.clone(), None),
+    };
+    old.diff(new).map(to_entry).collect()
+}
+
+pub fn patch_map<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, delta: impl IntoIterator<Item = (K, Option<V>)>) {
+    for (key, value) in delta {
+        match value {
+            Some(value) => map.insert(key, value),
+            None => map.remove(&key),
+        };
+    }
+}
+
+/// Changes to a [`ProxyConfig`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxyDelta {
+    pub spec: Option<Arc<ProxySpec>>,
+    pub routes: MapDelta<String, Arc<Route>>,
+    pub tasks: MapDelta<TaskId, Arc<RoutedTask>>,
+    pub certificates: MapDelta<String, Arc<KeyedCertificate>>,
+    pub challenges: MapDelta<String, Arc<Challenge>>,
+}
+
+impl ProxyConfig {
+    /// The changes since [`ProxyConfig::default`] describe the whole configuration.
+    #[must_use]
+    pub fn changes_since(&self, old: &Self) -> ProxyDelta {
+        ProxyDelta {
+            spec: (self.spec != old.spec).then(|| Arc::clone(&self.spec)),
+            routes: diff_maps(&old.routes, &self.routes),
+            tasks: diff_maps(&old.tasks, &self.tasks),
+            certificates: diff_maps(&old.certificates, &self.certificates),
+            challenges: diff_maps(&old.challenges, &self.challenges),
+        }
+    }
+
+    pub fn apply(&mut self, ProxyDelta { spec, routes, tasks, certificates, challenges }: ProxyDelta) {
+        if let Some(spec) = spec {
+            self.spec = spec;
+        }
+        patch_map(&mut self.routes, routes);
+        patch_map(&mut self.tasks, tasks);
+        patch_map(&mut self.certificates, certificates);
+        patch_map(&mut self.challenges, challenges);
+    }
+}
+
+/// A frame on the control socket, which accepts several connections at a time.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum ToProxy {
+    /// The first update of a connection applies to [`ProxyConfig::default`] and replaces the whole configuration. `seq` increases.
+    Update {
+        seq: u64,
+        delta: ProxyDelta,
+    },
+    Metrics,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum FromProxy {
+    /// The first frame of a connection. It has the value of the flag `--launch-id`.
+    Hello { launch_id: String },
+    /// The proxy serves the updates up to `seq`. The tasks that they took out of service have answered their requests, or had two seconds
+    /// for it. `problems` tells the operator which parts of the current configuration the proxy cannot use.
+    Applied { seq: u64, problems: Vec<String> },
+    /// An OpenMetrics text.
+    Metrics(String),
+}
