@@ -1,5 +1,6 @@
 //! Defines a route as the managers send it to the proxies.
 
+use crate::{middleware::Middleware, rule::Rule};
 use serde::{Deserialize, Serialize};
 use swarm_types::ServiceId;
 
@@ -10,6 +11,16 @@ pub struct Route {
     /// The service whose labels define the route.
     pub service: ServiceId,
     pub service_name: String,
+    pub kind: RouteKind,
+    pub rule: Rule,
+    /// The rule as the operator reads it.
+    pub rule_text: String,
+    /// A request takes the matching route with the highest priority.
+    pub priority: i64,
+    /// The names that the labels ask certificates for, in addition to the hosts of the rule.
+    pub tls_domains: Vec<String>,
+    /// In the order in which a request passes them.
+    pub middlewares: Vec<Middleware>,
     /// The tasks of all backends form one pool.
     pub backends: Vec<Backend>,
     pub protocol: UpstreamProtocol,
@@ -18,6 +29,66 @@ pub struct Route {
     pub sticky_cookie: Option<StickyCookie>,
     /// The reason why the route answers every request with 503. It is for the operator, not for clients.
     pub closed: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RouteKind {
+    Http,
+    Https,
+    /// The plain-HTTP copy of a `swarm.route`. It redirects to HTTPS, unless a trusted load balancer has received the request by HTTPS.
+    RedirectTwin,
+}
+
+impl Route {
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        self.kind == RouteKind::Https
+    }
+
+    #[must_use]
+    pub fn is_redirect_twin(&self) -> bool {
+        self.kind == RouteKind::RedirectTwin
+    }
+
+    /// Returns the backends of the route and of its `forwardauth` middlewares.
+    pub fn all_backends(&self) -> impl Iterator<Item = Backend> {
+        let auth_backends = self.middlewares.iter().filter_map(|middleware| match middleware {
+            Middleware::ForwardAuth(auth) => auth.backend,
+            _ => None,
+        });
+        self.backends.iter().copied().chain(auth_backends)
+    }
+
+    /// Returns the DNS names, wildcards and IP addresses in the rule, sorted.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        self.rule.hosts().into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns the DNS names, wildcards and IP addresses that need a certificate, sorted.
+    #[must_use]
+    pub fn certificate_names(&self) -> Vec<String> {
+        if !self.is_tls() {
+            return Vec::new();
+        }
+        let mut names = self.rule.hosts();
+        names.extend(self.tls_domains.iter().map(String::as_str));
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns `host/path` if the rule is that simple, and the rule otherwise.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        self.rule_text.clone()
+    }
+
+    pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {
+        self.middlewares.iter().filter(|middleware| middleware.is_guard())
+    }
+
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.closed.is_some() || self.guards().next().is_some()
+    }
 }
 
 /// A TCP port of the tasks of a service.

@@ -2,7 +2,7 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
-use crate::{Labels, Release};
+use crate::{Labels, ROUTE_LABEL, Release};
 
 /// The settings in the labels of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,12 +21,23 @@ struct Label {
     parse: fn(&mut Extensions, &str) -> Option<()>,
 }
 
-const LABELS: &[Label] = &[Label {
-    name: "swarm.min-release",
-    since: Release::FIRST,
-    expected: "a release such as 0.1",
-    parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),
-}];
+const LABELS: &[Label] = &[
+    Label {
+        name: "swarm.min-release",
+        since: Release::FIRST,
+        expected: "a release such as 0.1",
+        parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),
+    },
+    route_label(ROUTE_LABEL),
+    route_label("swarm.route.middlewares"),
+    route_label("swarm.route.protocol"),
+    route_label("swarm.route.sticky"),
+];
+
+/// The crate `swarm-routing` parses and checks the values of these labels.
+const fn route_label(name: &'static str) -> Label {
+    Label { name, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value {value:?} of the label {name}: expected {expected}")]

@@ -1,0 +1,62 @@
+//! Finds the service that the address of a `forwardauth` middleware names.
+
+use super::service::{check_reachable, cluster_networks, stack_of};
+use crate::route::Backend;
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
+use swarm_types::{ServiceId, ServiceSpec};
+
+pub(super) struct AuthServers<'a> {
+    services: &'a [(ServiceId, &'a ServiceSpec)],
+    /// Positions in `services` by lower-case name and alias. Most clusters never need them.
+    by_name: OnceCell<BTreeMap<String, BTreeSet<usize>>>,
+}
+
+impl<'a> AuthServers<'a> {
+    pub(super) fn new(services: &'a [(ServiceId, &'a ServiceSpec)]) -> Self {
+        Self { services, by_name: OnceCell::new() }
+    }
+
+    /// Returns `None` for a server outside the cluster. `owner` defines the middleware.
+    ///
+    /// An alias counts only in the owner's stack and on its networks, so an unrelated stack cannot become the guard of a route.
+    pub(super) fn resolve(&self, address: &str, owner: &ServiceSpec) -> Result<Option<Backend>, String> {
+        let uri: http::Uri = address.parse().map_err(|error| format!("the forwardauth address is invalid: {error}"))?;
+        let host = uri.host().unwrap_or_default().to_ascii_lowercase();
+        let name = host.strip_prefix("tasks.").filter(|name| !name.contains('.')).unwrap_or(&host);
+        let may_be_external = name.contains(['.', ':']);
+        if uri.scheme_str() == Some("https") {
+            return if may_be_external { Ok(None) } else { Err(format!("forwardauth to the service {name} supports only http")) };
+        }
+        let closeness = |spec: &ServiceSpec| {
+            let shares_stack = stack_of(owner).is_some() && stack_of(owner) == stack_of(spec);
+            let mut aliased =
+                spec.task_template.networks.iter().filter(|network| network.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
+            let shares_network = aliased.any(|network| cluster_networks(owner).any(|target| target == network.target));
+            [shares_stack, spec.name.eq_ignore_ascii_case(name), shares_network]
+        };
+        let named =
+            self.by_name.get_or_init(|| self.index_names()).get(name).into_iter().flatten().map(|&position| self.services[position]);
+        let best = named.clone().map(|(_, spec)| closeness(spec)).max().filter(|best| best.contains(&true));
+        match named.filter(|(_, spec)| Some(closeness(spec)) == best).collect::<Vec<_>>()[..] {
+            [] if may_be_external => Ok(None),
+            [] => Err(format!("the forwardauth address names the service {name}, which does not exist yet")),
+            [(service, spec)] => check_reachable(spec).map(|()| Some(Backend { service, port: uri.port_u16().unwrap_or(80) })),
+            [(_, first), (_, second), ..] => {
+                Err(format!("the forwardauth address {name} names both {} and {}; use one of these names", first.name, second.name))
+            }
+        }
+    }
+
+    fn index_names(&self) -> BTreeMap<String, BTreeSet<usize>> {
+        let mut by_name = BTreeMap::<_, BTreeSet<_>>::new();
+        for (position, (_, spec)) in self.services.iter().enumerate() {
+            for name in spec.task_template.networks.iter().flat_map(|network| &network.aliases).chain([&spec.name]) {
+                by_name.entry(name.to_ascii_lowercase()).or_default().insert(position);
+            }
+        }
+        by_name
+    }
+}

@@ -1,0 +1,116 @@
+//! Detects that two routes ask for the same requests, and leaves them to the older one.
+
+use crate::{labels::Report, route::Route, rule::Rule};
+use std::collections::HashMap;
+
+/// A rule with more alternatives is compared as a whole.
+const ALTERNATIVES_MAX: usize = 256;
+
+pub(super) struct Claimant {
+    pub(super) route: Route,
+    pub(super) has_explicit_priority: bool,
+    /// The name of the route's load balancer.
+    pub(super) pool: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Claims {
+    claimants: Vec<Claimant>,
+    /// Positions in `claimants`, by whether the route uses TLS and by an alternative of its rule.
+    holders: HashMap<(bool, Rule), Vec<usize>>,
+}
+
+impl Claims {
+    /// Adds a route without the requests that an older service has. A copy of an older route is dropped.
+    pub(super) fn insert(&mut self, mut new: Claimant, report: &mut Report) {
+        let alternatives = list_alternatives(&new.route.rule);
+        let mut lost = Vec::new();
+        let mut held = Vec::new();
+        let mut conflict = None;
+        for conditions in alternatives {
+            let key = (new.route.is_tls(), canonical_rule(&conditions));
+            let holders = self.holders.get(&key).into_iter().flatten().map(|&position| &self.claimants[position]);
+            if holders.clone().any(|old| old.shares_target(&new) && is_copy(&old.route, &new.route)) {
+                return;
+            }
+            let describe = |old: &Claimant| {
+                let requests = key.1.host_and_path().unwrap_or_else(|| new.route.summary());
+                format!("the service {} already has the route {requests}", old.route.service_name)
+            };
+            if let Some(old) = holders.clone().find(|old| !old.shares_target(&new) && !old.is_ranked_against(&new)) {
+                report.error(conflict.insert(describe(old)).clone());
+                lost.push(Rule::All(conditions.into_iter().cloned().collect()));
+                continue;
+            }
+            if let Some(old) = holders.clone().next() {
+                report.warn(format!("{}; only the route with the higher priority gets requests", describe(old)));
+            }
+            held.push(key);
+        }
+        if held.is_empty() {
+            new.route.closed = conflict;
+            new.route.priority = i64::MIN;
+            new.route.backends.clear();
+            new.route.middlewares.clear();
+        } else if !lost.is_empty() {
+            new.route.rule = Rule::All(vec![new.route.rule, Rule::Not(Box::new(Rule::Any(lost)))]);
+        }
+        for key in held {
+            self.holders.entry(key).or_default().push(self.claimants.len());
+        }
+        self.claimants.push(new);
+    }
+
+    pub(super) fn into_routes(self) -> impl Iterator<Item = Route> {
+        self.claimants.into_iter().map(|claimant| claimant.route)
+    }
+}
+
+impl Claimant {
+    fn shares_target(&self, other: &Self) -> bool {
+        self.route.service == other.route.service || (self.pool.is_some() && self.pool == other.pool)
+    }
+
+    /// Whether the operator has chosen an order for the two routes.
+    fn is_ranked_against(&self, other: &Self) -> bool {
+        (self.has_explicit_priority || other.has_explicit_priority) && self.route.priority != other.route.priority
+    }
+}
+
+fn is_copy(old: &Route, new: &Route) -> bool {
+    *old == Route { name: old.name.clone(), service: old.service, service_name: old.service_name.clone(), ..new.clone() }
+}
+
+/// Returns the disjunctive normal form: the rule matches if all conditions of one alternative do.
+fn list_alternatives(rule: &Rule) -> Vec<Vec<&Rule>> {
+    match rule {
+        Rule::Any(rules) => rules.iter().flat_map(list_alternatives).collect(),
+        Rule::All(rules) => {
+            let mut product = vec![Vec::new()];
+            for factor in rules.iter().map(list_alternatives) {
+                if product.len() * factor.len() > ALTERNATIVES_MAX {
+                    return vec![vec![rule]];
+                }
+                product = product.iter().flat_map(|left| factor.iter().map(move |right| [left.as_slice(), right].concat())).collect();
+            }
+            product
+        }
+        _ => vec![vec![rule]],
+    }
+}
+
+/// Gives the usual spellings of one host and path the same form.
+fn canonical_rule(conditions: &[&Rule]) -> Rule {
+    let canonical = |condition: &&Rule| match condition {
+        Rule::PathPrefix(path) if path == "/" => None,
+        Rule::PathSegments(path) => Some(Rule::PathPrefix(path.clone())),
+        other => Some((*other).clone()),
+    };
+    let mut conditions: Vec<_> = conditions.iter().filter_map(canonical).collect();
+    conditions.sort_by_key(|condition| match condition {
+        Rule::Host(_) | Rule::HostRegexp(_) => 0,
+        Rule::Path(_) | Rule::PathPrefix(_) => 1,
+        _ => 2,
+    });
+    Rule::All(conditions)
+}

@@ -1,0 +1,105 @@
+//! Resolves the names of middlewares, which are valid in the whole cluster.
+//!
+//! A service uses its own definition of a name. A stack can therefore change a middleware that several of its services define, one service
+//! at a time. Other services cannot use the name while its definitions differ and one of them may guard.
+
+use super::{
+    auth_servers::AuthServers,
+    service::{LabeledService, defined_name},
+};
+use crate::{
+    labels::{MiddlewareDefinition, Report},
+    middleware::Middleware,
+    spelling::suggestion,
+};
+use std::collections::BTreeMap;
+
+/// A route with more references is closed. The limit also ends a chain that contains itself.
+const REFERENCES_MAX: usize = 64;
+
+#[derive(Default)]
+pub(super) struct MiddlewareIndex<'a> {
+    by_name: BTreeMap<&'a str, SharedMiddleware<'a>>,
+}
+
+struct SharedMiddleware<'a> {
+    /// The oldest service that defines the name.
+    owner: &'a LabeledService<'a>,
+    definition: &'a MiddlewareDefinition<'a>,
+    conflict: Option<String>,
+}
+
+/// Sets the backends of the `forwardauth` middlewares that a service defines.
+pub(super) fn resolve_auth_servers(service: &mut LabeledService<'_>, servers: &AuthServers<'_>) {
+    for definition in service.definitions.middlewares.values_mut() {
+        if let MiddlewareDefinition::Steps(steps) = definition
+            && let [Middleware::ForwardAuth(auth)] = steps.as_mut_slice()
+        {
+            match servers.resolve(&auth.address, service.spec) {
+                Ok(backend) => auth.backend = backend,
+                Err(reason) => *definition = MiddlewareDefinition::Unusable(reason),
+            }
+        }
+    }
+}
+
+impl<'a> MiddlewareIndex<'a> {
+    pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
+        for (name, definition) in &service.definitions.middlewares {
+            if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
+                report.warn(format!("the middleware {name} closes its routes: {reason}"));
+            }
+            let shared = self.by_name.entry(name).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
+            if shared.definition != definition {
+                let conflict =
+                    format!("the services {} and {} define the middleware {name} differently", shared.owner.spec.name, service.spec.name);
+                if may_guard(definition) || may_guard(shared.definition) {
+                    report.warn(format!("{conflict}; each uses its own, and it closes the routes of other services"));
+                    shared.conflict = Some(conflict);
+                } else {
+                    report.warn(format!("{conflict}; each uses its own, and other services use the older one"));
+                }
+            }
+        }
+    }
+
+    /// The error is the reason why the route is closed.
+    pub(super) fn resolve(&self, references: &[&'a str], service: &'a LabeledService<'a>) -> Result<Vec<Middleware>, String> {
+        let mut pending: Vec<_> = references.iter().rev().map(|reference| (*reference, service)).collect();
+        let mut resolved = Vec::new();
+        for _ in 0..=REFERENCES_MAX {
+            let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
+            match self.find(reference, referrer)? {
+                (_, MiddlewareDefinition::Steps(steps)) => resolved.extend_from_slice(steps),
+                (owner, MiddlewareDefinition::Chain(members)) => pending.extend(members.iter().rev().map(|member| (*member, owner))),
+                (_, MiddlewareDefinition::Unusable(reason)) => return Err(reason.clone()),
+            }
+        }
+        Err(format!("it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"))
+    }
+
+    fn find(
+        &self,
+        reference: &str,
+        referrer: &'a LabeledService<'a>,
+    ) -> Result<(&'a LabeledService<'a>, &'a MiddlewareDefinition<'a>), String> {
+        let name = defined_name(reference)
+            .ok_or_else(|| format!("the middleware {reference} is not supported; define it in the labels of a service"))?;
+        let own = &referrer.definitions.middlewares;
+        match (own.get(&name), self.by_name.get(name.as_str())) {
+            (Some(definition), _) => Ok((referrer, definition)),
+            (None, Some(shared)) => shared.conflict.clone().map_or(Ok((shared.owner, shared.definition)), Err),
+            (None, None) => {
+                let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
+                Err(format!("no service defines the middleware {reference} yet{}", suggestion(&name, own_names)))
+            }
+        }
+    }
+}
+
+fn may_guard(definition: &MiddlewareDefinition<'_>) -> bool {
+    match definition {
+        MiddlewareDefinition::Steps(steps) => steps.iter().any(Middleware::is_guard),
+        MiddlewareDefinition::Chain(_) | MiddlewareDefinition::Unusable(_) => true,
+    }
+}

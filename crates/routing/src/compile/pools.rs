@@ -1,0 +1,114 @@
+//! Resolves the target of a router to backends. Services that define a load balancer of the same name pool their tasks.
+
+use super::service::{LabeledService, check_reachable, defined_name, exclusive_network, stack_of};
+use crate::{
+    labels::{LoadBalancer, PoolOptions, Report, Router, Target},
+    route::Backend,
+    spelling::suggestion,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The target of a router that only redirects.
+const NO_TARGET: &str = "noop@internal";
+
+#[derive(Default)]
+pub(super) struct Pool {
+    pub(super) backends: Vec<Backend>,
+    pub(super) options: PoolOptions,
+}
+
+#[derive(Default)]
+pub(super) struct PoolIndex<'a> {
+    members: BTreeMap<&'a str, Vec<PoolMember<'a>>>,
+    targeted: BTreeSet<String>,
+}
+
+struct PoolMember<'a> {
+    service: &'a LabeledService<'a>,
+    load_balancer: Result<&'a LoadBalancer, String>,
+}
+
+/// Returns the name of the load balancer that a router leads to, if labels can define it.
+pub(super) fn pool_name(router: &Router<'_>, service: &LabeledService<'_>) -> Option<String> {
+    let own = &service.definitions.load_balancers;
+    match router.target {
+        Target::Port(..) => None,
+        Target::LoadBalancer(Some(reference)) => defined_name(reference),
+        Target::LoadBalancer(None) => own.keys().next().filter(|_| own.len() == 1).cloned(),
+    }
+}
+
+impl<'a> PoolIndex<'a> {
+    pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
+        self.targeted.extend(service.definitions.routers.iter().filter_map(|router| pool_name(router, service)));
+        for (name, definition) in &service.definitions.load_balancers {
+            let load_balancer = check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
+            let members = self.members.entry(name).or_default();
+            if let (Some(PoolMember { service: oldest, load_balancer: Ok(other) }), Ok(own)) = (members.first(), &load_balancer) {
+                let both = format!("the services {} and {} define traefik.http.services.{name}", oldest.spec.name, service.spec.name);
+                if own.options != other.options {
+                    report.warn(format!("{both} differently, so they do not share requests"));
+                } else if stack_of(oldest.spec) != stack_of(service.spec) {
+                    report.warn(format!("{both} in different stacks, and share its requests"));
+                }
+            }
+            members.push(PoolMember { service, load_balancer });
+        }
+    }
+
+    /// Warns if a service without routers asks for requests and gets none.
+    pub(super) fn check_unrouted(&self, service: &LabeledService<'_>, report: &mut Report) {
+        let own = &service.definitions.load_balancers;
+        let is_enabled = !own.is_empty() || service.spec.labels.get("traefik.enable").is_some_and(|value| value == "true");
+        match own.iter().find(|(name, _)| self.targeted.contains(*name)) {
+            Some((name, definition)) => {
+                if let Some(reason) = check_reachable(service.spec).as_ref().err().or(definition.as_ref().err()) {
+                    report.warn(format!("traefik.http.services.{name} sends no requests to this service: {reason}"));
+                }
+            }
+            None if is_enabled && service.definitions.middlewares.is_empty() => {
+                report.warn("no route leads to the service yet; add the label traefik.http.routers.NAME.rule".to_owned());
+            }
+            None => {}
+        }
+    }
+
+    /// The error is the reason why the route is closed. It is also reported as an error if no other service can cure it.
+    pub(super) fn resolve(&self, router: &Router<'_>, service: &LabeledService<'_>, report: &mut Report) -> Result<Pool, String> {
+        let own = &service.definitions.load_balancers;
+        let result = match (&router.target, pool_name(router, service)) {
+            (Target::Port(port, options), _) => check_reachable(service.spec)
+                .map(|()| Pool { backends: vec![Backend { service: service.id, port: *port }], options: options.clone() }),
+            (_, Some(name)) if own.contains_key(&name) && exclusive_network(service.spec).is_some() => self.collect_pool(&name, service),
+            (_, Some(name)) => return self.collect_pool(&name, service),
+            (Target::LoadBalancer(Some(NO_TARGET)), None) => Ok(Pool::default()),
+            (Target::LoadBalancer(Some(reference)), None) => return Err(format!("its target {reference} is not supported")),
+            (Target::LoadBalancer(None), None) if own.is_empty() => {
+                Err(format!("the router {0} has no port; add the label traefik.http.services.{0}.loadbalancer.server.port", router.name))
+            }
+            (Target::LoadBalancer(None), None) => {
+                Err(format!("the router {0} has several possible targets; add the label traefik.http.routers.{0}.service", router.name))
+            }
+        };
+        result.inspect_err(|reason| report.error(reason.clone()))
+    }
+
+    /// The referrer's own definition sets the options. Without one, the oldest usable definition does.
+    fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
+        let members = self.members.get(name).map(Vec::as_slice).unwrap_or_default();
+        let Some(leading) = members.iter().min_by_key(|member| (member.service.id != referrer.id, member.load_balancer.is_err())) else {
+            let own_names = referrer.definitions.load_balancers.keys().map(String::as_str);
+            return Err(format!("no service defines traefik.http.services.{name} yet{}", suggestion(name, own_names)));
+        };
+        let options = leading.load_balancer.clone()?.options.clone();
+        let backend_of = |member: &PoolMember<'_>| {
+            let load_balancer = member.load_balancer.as_ref().ok().filter(|load_balancer| load_balancer.options == options)?;
+            Some(Backend { service: member.service.id, port: load_balancer.port })
+        };
+        Ok(Pool { backends: members.iter().filter_map(backend_of).collect(), options })
+    }
+}
+
+fn check_usable(service: &LabeledService<'_>) -> Result<(), String> {
+    service.error.clone().map_or_else(|| check_reachable(service.spec), Err)
+}

@@ -1,0 +1,59 @@
+//! Holds a service together with the definitions in its labels.
+
+use crate::labels::{Definitions, Report, has_routing_labels, is_traefik_label, read_route_labels, read_traefik_labels};
+use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec};
+
+pub(super) struct LabeledService<'a> {
+    pub(super) id: ServiceId,
+    pub(super) spec: &'a ServiceSpec,
+    pub(super) definitions: Definitions<'a>,
+    /// An error in the labels closes all routes of the service, because the label may be meant to guard any of them.
+    pub(super) error: Option<String>,
+}
+
+impl<'a> LabeledService<'a> {
+    /// Returns `None` if the labels of the service do not concern the proxy.
+    pub(super) fn read(id: ServiceId, spec: &'a ServiceSpec, proxy: &ProxySpec) -> Option<(Self, Report)> {
+        let mut report = Report::default();
+        let mut container_labels = spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
+        if container_labels.any(|name| is_traefik_label(name) && !spec.labels.contains_key(name)) {
+            report.warn(
+                "the traefik.* labels of the container have no effect; set them on the service, in a stack file under deploy.labels"
+                    .to_owned(),
+            );
+        } else if !has_routing_labels(&spec.labels) {
+            return None;
+        }
+        let mut definitions = read_traefik_labels(&spec.labels, proxy, &mut report);
+        definitions.routers.extend(read_route_labels(spec, &mut report));
+        Some((Self { id, spec, definitions, error: report.first_error() }, report))
+    }
+}
+
+pub(super) fn stack_of(spec: &ServiceSpec) -> Option<&String> {
+    spec.labels.get(STACK_LABEL)
+}
+
+pub(super) fn cluster_networks(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.task_template.networks.iter().map(|network| network.target.as_str()).filter(|target| !ENGINE_NETWORKS.contains(target))
+}
+
+/// Returns the engine network that keeps the tasks off all other networks.
+pub(super) fn exclusive_network(spec: &ServiceSpec) -> Option<&str> {
+    spec.task_template.networks.iter().map(|network| network.target.as_str()).find(|target| matches!(*target, "host" | "none"))
+}
+
+/// The error says why the proxy cannot connect to the tasks. A service with `swarm.route` gets the ingress network if it has no other.
+pub(super) fn check_reachable(spec: &ServiceSpec) -> Result<(), String> {
+    match exclusive_network(spec) {
+        Some(network) => Err(format!("the proxy cannot reach the service {} on the network {network}; use an overlay network", spec.name)),
+        None if cluster_networks(spec).next().is_some() || spec.labels.contains_key(ROUTE_LABEL) => Ok(()),
+        None => Err(format!("the service {} has no overlay network on which the proxy can reach it; add any one", spec.name)),
+    }
+}
+
+/// Returns the name under which labels define the object of a reference, or `None` for a provider such as `@file`.
+pub(super) fn defined_name(reference: &str) -> Option<String> {
+    let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
+    matches!(provider, "swarm" | "docker").then(|| name.to_ascii_lowercase())
+}

@@ -1,0 +1,92 @@
+//! Reads the labels `traefik.http.services.NAME.*`. This crate calls Traefik's service a load balancer.
+
+use super::fields::{Fields, parse_bool, parse_number, parse_port, parse_switch};
+use crate::route::{StickyCookie, UpstreamProtocol};
+
+pub(crate) struct LoadBalancer {
+    pub(crate) port: u16,
+    pub(crate) options: PoolOptions,
+}
+
+/// Load balancers with equal names and equal options pool their tasks.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct PoolOptions {
+    pub(crate) protocol: UpstreamProtocol,
+    pub(crate) passes_host: bool,
+    pub(crate) sticky_cookie: Option<StickyCookie>,
+}
+
+impl Default for PoolOptions {
+    fn default() -> Self {
+        Self { protocol: UpstreamProtocol::Http, passes_host: true, sticky_cookie: None }
+    }
+}
+
+/// The error is the reason why the routes to the load balancer are closed.
+pub(super) fn read_load_balancer(name: &str, mut fields: Fields<'_, '_>) -> Result<LoadBalancer, String> {
+    fields.close_on(&["weighted", "mirroring", "failover", "highestrandomweight", "middlewares", "loadbalancer.server.url"], "");
+    fields.ignore(&["loadbalancer.healthcheck", "loadbalancer.passivehealthcheck"], "; the proxy follows the health check of the service");
+    fields.ignore(
+        &["loadbalancer.serverstransport", "loadbalancer.strategy", "loadbalancer.server.weight", "loadbalancer.server.preservepath"],
+        "",
+    );
+    // The proxy sends each part of a response at once.
+    fields.take("loadbalancer.responseforwarding.flushinterval");
+    let mut options = PoolOptions {
+        passes_host: fields.optional("loadbalancer.passhostheader", parse_bool).unwrap_or(true),
+        sticky_cookie: read_sticky_cookie(name, &mut fields),
+        ..PoolOptions::default()
+    };
+    if let Some(field) = fields.take("loadbalancer.server.scheme") {
+        match parse_protocol(field.value) {
+            Ok(protocol) => options.protocol = protocol,
+            Err(_) if field.value.eq_ignore_ascii_case("https") => fields.close(field, " with https; use http on an encrypted network"),
+            Err(reason) => fields.reject(field, reason),
+        }
+    }
+    let port = fields.required("loadbalancer.server.port", parse_port).unwrap_or_default();
+    fields.finish().map_or(Ok(LoadBalancer { port, options }), Err)
+}
+
+pub(super) fn parse_protocol(value: &str) -> Result<UpstreamProtocol, &'static str> {
+    match value.to_ascii_lowercase().as_str() {
+        "http" => Ok(UpstreamProtocol::Http),
+        "h2c" => Ok(UpstreamProtocol::H2c),
+        _ => Err("expected http or h2c"),
+    }
+}
+
+/// Two pools on one host need different cookies. A hash (FNV-1a) keeps the name of the pool out of responses.
+pub(super) fn default_cookie_name(pool: &str) -> String {
+    format!("_{:08x}", pool.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
+}
+
+fn read_sticky_cookie(pool: &str, fields: &mut Fields<'_, '_>) -> Option<StickyCookie> {
+    let has_section = fields.has_section("loadbalancer.sticky");
+    let switches = ["loadbalancer.sticky", "loadbalancer.sticky.cookie"].map(|key| fields.optional(key, parse_switch));
+    let name = fields.optional("loadbalancer.sticky.cookie.name", parse_cookie_text);
+    let attributes = [
+        Some(format!("; Path={}", fields.optional("loadbalancer.sticky.cookie.path", parse_cookie_text).unwrap_or("/"))),
+        fields.optional("loadbalancer.sticky.cookie.domain", parse_cookie_text).map(|domain| format!("; Domain={domain}")),
+        fields
+            .optional("loadbalancer.sticky.cookie.maxage", parse_number::<i64>)
+            .filter(|age| *age != 0)
+            .map(|age| format!("; Max-Age={}", age.max(0))),
+        fields.flag("loadbalancer.sticky.cookie.httponly").then(|| "; HttpOnly".to_owned()),
+        fields.flag("loadbalancer.sticky.cookie.secure").then(|| "; Secure".to_owned()),
+        fields.optional("loadbalancer.sticky.cookie.samesite", parse_same_site).map(|policy| format!("; SameSite={policy}")),
+    ];
+    (has_section && !switches.contains(&Some(false))).then(|| StickyCookie {
+        name: name.map_or_else(|| default_cookie_name(pool), str::to_owned),
+        attributes: attributes.into_iter().flatten().collect(),
+    })
+}
+
+fn parse_cookie_text(value: &str) -> Result<&str, &'static str> {
+    let is_valid = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b";=,\"".contains(&byte));
+    is_valid.then_some(value).ok_or("expected a text without spaces, quotes, commas, semicolons and equals signs")
+}
+
+fn parse_same_site(value: &str) -> Result<&'static str, &'static str> {
+    ["None", "Lax", "Strict"].into_iter().find(|policy| policy.eq_ignore_ascii_case(value)).ok_or("expected none, lax or strict")
+}

@@ -1,0 +1,118 @@
+//! Sorts the `traefik.*` labels of a service into routers, load balancers and middlewares.
+
+use super::{
+    fields::{Field, Fields, parse_bool},
+    load_balancer::{LoadBalancer, read_load_balancer},
+    middlewares::{MiddlewareDefinition, read_middleware},
+    report::Report,
+    router::{Router, read_router},
+};
+use crate::spelling::{similar_word, suggestion};
+use std::collections::BTreeMap;
+use swarm_types::{Labels, ProxySpec};
+
+const PREFIX: &str = "traefik.";
+/// The parts of a name that only labels of Traefik 1 have.
+const TRAEFIK_1_PARTS: &[&str] = &["frontend", "backend", "port", "protocol", "weight", "domain"];
+
+/// The names of the objects are in lower case.
+#[derive(Default)]
+pub(crate) struct Definitions<'a> {
+    pub(crate) routers: Vec<Router<'a>>,
+    pub(crate) load_balancers: BTreeMap<String, Result<LoadBalancer, String>>,
+    pub(crate) middlewares: BTreeMap<String, MiddlewareDefinition<'a>>,
+}
+
+pub(crate) fn is_traefik_label(name: &str) -> bool {
+    name.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
+}
+
+pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, report: &mut Report) -> Definitions<'a> {
+    let mut definitions = Definitions::default();
+    if labels.iter().any(|(name, value)| name.eq_ignore_ascii_case("traefik.enable") && parse_bool(value.trim()) == Ok(false)) {
+        return definitions;
+    }
+    let mut groups = LabelGroups::default();
+    for (label, value) in labels {
+        let (root, field) = Field { label, key: label, value: value.trim() }.descend();
+        if is_traefik_label(label) {
+            groups.insert(field, report);
+        } else if field.key.starts_with("http.") && similar_word(root, ["traefik"]).is_some() {
+            report.warn(format!("the label {label} has no effect; did you mean {PREFIX}{}?", field.key));
+        }
+    }
+    for (reason, names) in groups.ineffective {
+        report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
+    }
+    for (name, fields) in groups.routers {
+        match read_router(&name, Fields::new(fields, report)) {
+            Some(router) => definitions.routers.push(router),
+            None => report.warn(format!("the router {name} has no effect without the label traefik.http.routers.{name}.rule")),
+        }
+    }
+    for (name, fields) in groups.load_balancers {
+        let load_balancer = read_load_balancer(&name, Fields::new(fields, report));
+        definitions.load_balancers.insert(name, load_balancer);
+    }
+    for (name, fields) in groups.middlewares {
+        let middleware = read_middleware(&name, &fields, proxy, report);
+        definitions.middlewares.insert(name, middleware);
+    }
+    definitions
+}
+
+#[derive(Default)]
+struct LabelGroups<'a> {
+    routers: BTreeMap<String, Vec<Field<'a>>>,
+    load_balancers: BTreeMap<String, Vec<Field<'a>>>,
+    middlewares: BTreeMap<String, Vec<Field<'a>>>,
+    /// The names of labels by the reason why they have no effect.
+    ineffective: BTreeMap<&'static str, Vec<&'a str>>,
+}
+
+impl<'a> LabelGroups<'a> {
+    fn insert(&mut self, field: Field<'a>, report: &mut Report) {
+        let label = field.label;
+        let key = field.key.to_ascii_lowercase();
+        let reason = match key.split_once('.').unwrap_or((&key, "")) {
+            ("http", _) => return self.insert_http(field.descend().1, report),
+            ("enable", "") => {
+                return parse_bool(field.value).map_or_else(|reason| report.error(format!("invalid label {label}: {reason}")), drop);
+            }
+            // The proxy reaches the tasks on any of their networks.
+            ("docker" | "swarm", "network" | "lbswarm") => return,
+            ("tcp" | "udp", _) => "the proxy routes only HTTP (publish a port instead)",
+            ("tls", _) => "the proxy has no TLS options or stores",
+            ("routers" | "services" | "middlewares", _) => {
+                return report.error(format!("unknown label {label}; did you mean {PREFIX}http.{key}?"));
+            }
+            (section, rest) => {
+                let similar_section =
+                    similar_word(section, ["http"]).filter(|_| rest.matches('.').count() >= 2 && !rest.starts_with("frontend"));
+                match similar_word(&key, ["enable", "docker.network", "swarm.network"]).or(similar_section) {
+                    Some(similar) => return report.error(format!("unknown label {label}; did you mean {similar}?")),
+                    None if key.split('.').any(|part| TRAEFIK_1_PARTS.contains(&part)) => "they are for Traefik 1",
+                    None => "the proxy does not know them",
+                }
+            }
+        };
+        self.ineffective.entry(reason).or_default().push(label);
+    }
+
+    fn insert_http(&mut self, field: Field<'a>, report: &mut Report) {
+        let label = field.label;
+        let (section, field) = field.descend();
+        let (name, field) = field.descend();
+        let objects = match section.to_ascii_lowercase().as_str() {
+            "routers" => &mut self.routers,
+            "services" => &mut self.load_balancers,
+            "middlewares" => &mut self.middlewares,
+            "serverstransports" => return self.ineffective.entry("the proxy has no transport settings").or_default().push(label),
+            _ => return report.error(format!("unknown label {label}{}", suggestion(section, ["routers", "services", "middlewares"]))),
+        };
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic() && !b"@\"\\".contains(&byte)) {
+            return report.error(format!("invalid label {label}: {name:?} is not a name"));
+        }
+        objects.entry(name.to_ascii_lowercase()).or_default().push(field);
+    }
+}

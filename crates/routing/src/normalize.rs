@@ -1,0 +1,121 @@
+//! Gives each host and each path one spelling.
+
+use percent_encoding::percent_decode_str;
+use std::{
+    borrow::Cow,
+    net::{IpAddr, Ipv6Addr},
+};
+
+/// The limits of DNS.
+const HOST_BYTES_MAX: usize = 253;
+const DNS_LABEL_BYTES_MAX: usize = 63;
+
+/// Returns the host of an authority in lower case, without the port, the final dot and the brackets of an IPv6 address.
+#[must_use]
+pub fn normalize_host(authority: &str) -> Cow<'_, str> {
+    let host = match authority.split_once(':') {
+        None => authority,
+        Some((host, port)) if !port.contains(':') => host,
+        Some(_) => {
+            let bracketed = authority.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+            match bracketed.map_or(authority, |(address, _)| address).parse::<Ipv6Addr>() {
+                Ok(address) => return address.to_string().into(),
+                Err(_) => authority,
+            }
+        }
+    };
+    let host = host.trim_end_matches('.');
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) { host.to_ascii_lowercase().into() } else { host.into() }
+}
+
+/// Normalizes a host in a label. Returns `None` unless it is an IP address, a DNS name, or a DNS name after `*.`.
+pub(crate) fn parse_host(text: &str) -> Option<String> {
+    let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    if let Ok(address) = unbracketed.parse::<IpAddr>() {
+        return Some(address.to_string());
+    }
+    let host = text.strip_suffix('.').unwrap_or(text);
+    let is_label = |label: &str| {
+        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    (host.len() <= HOST_BYTES_MAX && host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label)).then(|| host.to_ascii_lowercase())
+}
+
+/// Decodes the unreserved characters of RFC 3986, and resolves `//`, `.` and `..`. Other escapes, such as `%2F`, stay.
+///
+/// A `%` that starts no escape becomes `%25`, so decoding cannot create a new escape.
+#[must_use]
+pub fn normalize_path(path: &str) -> Cow<'_, str> {
+    if !path.contains('%') {
+        return resolve_segments(path);
+    }
+    resolve_segments(&decode_escapes(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))).into_owned().into()
+}
+
+/// Returns the form of a path that rules compare. Only the reserved characters of RFC 3986 and `%` stay encoded, as in Traefik.
+pub(crate) fn comparable_path(path: &str) -> Cow<'_, str> {
+    if path.contains('%') { decode_escapes(path, |byte| !b"%:/?#[]@!$&'()*+,;=".contains(&byte)).into() } else { path.into() }
+}
+
+/// Returns the other paths that an application may read in a normalized path.
+///
+/// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some resolve `..` afterwards.
+pub(crate) fn alternative_paths(path: &str) -> Vec<String> {
+    if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
+        return Vec::new();
+    }
+    let steps: [fn(&str) -> String; 5] = [
+        drop_parameters,
+        |path| percent_decode_str(path).decode_utf8_lossy().into_owned(),
+        |path| path.replace('\\', "/"),
+        drop_parameters,
+        |path| resolve_segments(path).into_owned(),
+    ];
+    let mut paths = vec![comparable_path(path).into_owned()];
+    for step in steps {
+        for index in 0..paths.len() {
+            let changed = step(&paths[index]);
+            if !paths.contains(&changed) {
+                paths.push(changed);
+            }
+        }
+    }
+    paths.split_off(1)
+}
+
+fn drop_parameters(path: &str) -> String {
+    path.split('/').map(|segment| segment.split_once(';').map_or(segment, |(name, _)| name)).collect::<Vec<_>>().join("/")
+}
+
+fn decode_escapes(path: &str, should_decode: impl Fn(u8) -> bool) -> String {
+    let mut pieces = path.split('%');
+    let mut decoded = Vec::from(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let is_escape = |(digits, _): &(&str, &str)| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let (digits, rest) = piece.split_at_checked(2).filter(is_escape).unwrap_or(("25", piece));
+        match u8::from_str_radix(digits, 16) {
+            Ok(byte) if should_decode(byte) => decoded.push(byte),
+            _ => decoded.extend("%".bytes().chain(digits.bytes().map(|digit| digit.to_ascii_uppercase()))),
+        }
+        decoded.extend(rest.bytes());
+    }
+    String::from_utf8_lossy(&decoded).into_owned()
+}
+
+fn resolve_segments(path: &str) -> Cow<'_, str> {
+    if !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
+        return if path.is_empty() { "/" } else { path }.into();
+    }
+    let mut resolved = String::with_capacity(path.len());
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => resolved.truncate(resolved.rfind('/').unwrap_or(0)),
+            name => resolved.extend(["/", name]),
+        }
+    }
+    if resolved.is_empty() || path.ends_with('/') {
+        resolved.push('/');
+    }
+    resolved.into()
+}

@@ -1,0 +1,118 @@
+//! Defines the condition under which a request takes a route.
+
+use crate::pattern::Pattern;
+use ipnet::IpNet;
+use percent_encoding::percent_decode_str;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, net::IpAddr};
+
+/// The parts of a request that rules read. `host` and the path of the URI are normalized.
+#[derive(Debug, Clone, Copy)]
+pub struct RequestHead<'a> {
+    pub is_tls: bool,
+    pub host: &'a str,
+    pub client: IpAddr,
+    pub parts: &'a http::request::Parts,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Rule {
+    /// A normalized host. A leading `*` stands for one DNS label.
+    Host(String),
+    HostRegexp(Pattern),
+    Path(TextMatcher),
+    /// `/api` matches `/apiary`.
+    PathPrefix(String),
+    /// `/api` matches `/api` and `/api/users`, but not `/apiary`.
+    PathSegments(String),
+    Method(String),
+    Header(String, TextMatcher),
+    Query(String, TextMatcher),
+    ClientIp(IpNet),
+    Not(Box<Rule>),
+    All(Vec<Rule>),
+    Any(Vec<Rule>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TextMatcher {
+    Exact(String),
+    Regexp(Pattern),
+}
+
+impl TextMatcher {
+    fn matches(&self, text: &str) -> bool {
+        match self {
+            Self::Exact(expected) => expected == text,
+            Self::Regexp(pattern) => pattern.is_match(text),
+        }
+    }
+}
+
+impl Rule {
+    /// `path` stands in for the path of the request.
+    #[must_use]
+    pub fn matches(&self, request: &RequestHead<'_>, path: &str) -> bool {
+        match self {
+            Self::Host(host) => match host.strip_prefix("*.") {
+                Some(domain) => parent_domain(request.host) == Some(domain),
+                None => host == request.host,
+            },
+            Self::HostRegexp(pattern) => pattern.is_match(request.host),
+            Self::Path(matcher) => matcher.matches(path),
+            Self::PathPrefix(prefix) => path.starts_with(prefix),
+            Self::PathSegments(prefix) => path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+            Self::Method(method) => request.parts.method.as_str().eq_ignore_ascii_case(method),
+            Self::Header(name, matcher) => {
+                request.parts.headers.get_all(name).iter().any(|value| matcher.matches(&String::from_utf8_lossy(value.as_bytes())))
+            }
+            Self::Query(name, matcher) => {
+                let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+                let pairs = request.parts.uri.query().unwrap_or_default().split('&');
+                pairs
+                    .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+                    .any(|(key, value)| decode(key) == *name && matcher.matches(&decode(value)))
+            }
+            Self::ClientIp(range) => range.contains(&request.client.to_canonical()),
+            Self::Not(rule) => !rule.matches(request, path),
+            Self::All(rules) => rules.iter().all(|rule| rule.matches(request, path)),
+            Self::Any(rules) => rules.iter().any(|rule| rule.matches(request, path)),
+        }
+    }
+
+    /// Returns the hosts that the rule names outside of negations.
+    pub(crate) fn hosts(&self) -> BTreeSet<&str> {
+        match self {
+            Self::Host(host) => BTreeSet::from([host.as_str()]),
+            Self::All(rules) | Self::Any(rules) => rules.iter().flat_map(Self::hosts).collect(),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Whether the rule matches only requests for one of [`Self::hosts`].
+    pub(crate) fn requires_host(&self) -> bool {
+        match self {
+            Self::Host(_) => true,
+            Self::All(rules) => rules.iter().any(Self::requires_host),
+            Self::Any(rules) => rules.iter().all(Self::requires_host),
+            _ => false,
+        }
+    }
+
+    /// Returns `host/path` if the rule is that simple.
+    pub(crate) fn host_and_path(&self) -> Option<String> {
+        match self {
+            Self::Host(host) => Some(host.clone()),
+            Self::All(rules) => match rules.as_slice() {
+                [rule] => rule.host_and_path(),
+                [Self::Host(host), Self::PathPrefix(path) | Self::PathSegments(path)] => Some(format!("{host}{path}")),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn parent_domain(host: &str) -> Option<&str> {
+    host.split_once('.').filter(|(label, _)| !label.is_empty()).map(|(_, domain)| domain)
+}

@@ -1,0 +1,95 @@
+//! Finds the route of a request.
+
+use crate::{
+    normalize::{alternative_paths, comparable_path},
+    route::Route,
+    rule::{RequestHead, parent_domain},
+};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+
+/// Routes with a value for each. A lookup tries only the routes for the request's host and those for all hosts.
+///
+/// Between equal priorities a guarded or closed route comes first, then one for exact hosts, then the lower name.
+#[derive(Debug)]
+pub struct RouteTable<T> {
+    /// In the order of precedence.
+    entries: Vec<(Arc<Route>, T)>,
+    plain: HostIndex,
+    tls: HostIndex,
+}
+
+/// Positions in [`RouteTable::entries`], ascending.
+#[derive(Debug, Default)]
+struct HostIndex {
+    by_host: HashMap<String, Vec<usize>>,
+    by_parent_domain: HashMap<String, Vec<usize>>,
+    for_all_hosts: Vec<usize>,
+}
+
+impl<T> RouteTable<T> {
+    pub fn new(routes: impl IntoIterator<Item = (Arc<Route>, T)>) -> Self {
+        let mut entries: Vec<_> = routes.into_iter().collect();
+        entries.sort_by_cached_key(|(route, _)| {
+            let is_exact = route.rule.requires_host() && !route.rule.hosts().iter().any(|host| host.starts_with('*'));
+            (Reverse((route.priority, route.is_restricted(), is_exact)), route.name.clone())
+        });
+        let mut plain = HostIndex::default();
+        let mut tls = HostIndex::default();
+        for (position, (route, _)) in entries.iter().enumerate() {
+            if route.is_tls() { &mut tls } else { &mut plain }.insert(route, position);
+        }
+        Self { entries, plain, tls }
+    }
+
+    /// Returns the value of the first route that matches.
+    ///
+    /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a guarded or closed route, the request
+    /// takes that route. If the readings have different guards, the request has no route.
+    #[must_use]
+    pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
+        let path = request.parts.uri.path();
+        let index = if request.is_tls { &self.tls } else { &self.plain };
+        let candidates = index.candidates(request.host);
+        let find_entry = |path: &str| {
+            let first_match = |positions: &&[usize]| positions.iter().copied().find(|&at| self.entries[at].0.rule.matches(request, path));
+            candidates.iter().filter_map(first_match).min().map(|position| &self.entries[position])
+        };
+        let mut chosen = find_entry(&comparable_path(path))?;
+        if candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
+            return Some(&chosen.1);
+        }
+        for other in alternative_paths(path).iter().filter_map(|path| find_entry(path)).filter(|(route, _)| route.is_restricted()) {
+            if !chosen.0.is_restricted() || other.0.closed.is_some() {
+                chosen = other;
+            } else if chosen.0.closed.is_none() && !chosen.0.guards().eq(other.0.guards()) {
+                return None;
+            }
+        }
+        Some(&chosen.1)
+    }
+
+    /// Returns the routes in the order of precedence.
+    pub fn iter(&self) -> impl Iterator<Item = &(Arc<Route>, T)> {
+        self.entries.iter()
+    }
+}
+
+impl HostIndex {
+    fn insert(&mut self, route: &Route, position: usize) {
+        if !route.rule.requires_host() {
+            return self.for_all_hosts.push(position);
+        }
+        for host in route.rule.hosts() {
+            let entry = match host.strip_prefix("*.") {
+                Some(domain) => self.by_parent_domain.entry(domain.to_owned()),
+                None => self.by_host.entry(host.to_owned()),
+            };
+            entry.or_default().push(position);
+        }
+    }
+
+    fn candidates(&self, host: &str) -> [&[usize]; 3] {
+        let by_wildcard = parent_domain(host).and_then(|domain| self.by_parent_domain.get(domain));
+        [self.by_host.get(host), by_wildcard, Some(&self.for_all_hosts)].map(|positions| positions.map(Vec::as_slice).unwrap_or_default())
+    }
+}
