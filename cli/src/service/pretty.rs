@@ -1,5 +1,6 @@
 //! Renders `service inspect --pretty`.
 
+use super::spec::route_entries;
 use crate::render::lines::LineWriter;
 use crate::render::list::ago;
 use crate::wording::reword_update_message;
@@ -40,6 +41,10 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     let mode = spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.mode);
     out.line(&format!("Endpoint Mode:\t{}", mode.map_or("", |mode| mode.as_str())));
     ports(&mut out, service);
+    if route_entries(&spec.labels).next().is_some() {
+        out.line("Routes:");
+        route_entries(&spec.labels).for_each(|route| out.line(&format!(" {route}")));
+    }
     if let Some(health) = &container.healthcheck {
         healthcheck(&mut out, health);
     }

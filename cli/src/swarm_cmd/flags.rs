@@ -1,5 +1,6 @@
 //! Flags that `init`, `join` and `update` share.
 
+use super::proxy_flags::ProxyFlags;
 use crate::command_line::values;
 use crate::service::flags::parse::duration;
 use swarm_types::{Availability, ExternalCa, ImageSharing, Nanos, SwarmSpec};
@@ -40,6 +41,8 @@ pub(crate) struct SpecFlags {
     /// Specifications of one or more certificate signing endpoints
     #[arg(long, value_name = "external-ca", value_parser = super::external_ca::external_ca)]
     pub(crate) external_ca: Vec<ExternalCa>,
+    #[command(flatten)]
+    pub(crate) proxy: ProxyFlags,
 }
 
 impl SpecFlags {
@@ -58,6 +61,7 @@ impl SpecFlags {
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
+        self.proxy.merge(spec);
         if !self.external_ca.is_empty() {
             spec.ca_config.external_cas.clone_from(&self.external_ca);
             for ca in spec.ca_config.external_cas.iter_mut().filter(|ca| ca.ca_cert.is_empty()) {
@@ -71,7 +75,7 @@ fn image_sharing(text: &str) -> Result<ImageSharing, &'static str> {
     text.parse().map_err(|_| "expected \"on\", \"managers\" or \"off\"")
 }
 
-fn on_or_off(text: &str) -> Result<bool, &'static str> {
+pub(super) fn on_or_off(text: &str) -> Result<bool, &'static str> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),

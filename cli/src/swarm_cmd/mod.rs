@@ -3,6 +3,7 @@
 mod ca;
 mod external_ca;
 mod flags;
+mod proxy_flags;
 mod reconnect;
 mod restore;
 mod stored_spec;
@@ -23,6 +24,8 @@ use flags::{NodeFlags, Pools, SpecFlags};
 use stored_spec::stored_spec;
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
+
+const PROXY_HINT: &str = "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SwarmCommand {
@@ -49,7 +52,7 @@ pub(crate) enum SwarmCommand {
     UnlockKey(UnlockKeyArgs),
     /// Update the swarm
     #[command(override_usage = "[OPTIONS]")]
-    Update(UpdateArgs),
+    Update(Box<UpdateArgs>),
 }
 
 #[derive(clap::Args, Debug)]
@@ -165,6 +168,9 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
+    if args.spec.proxy.enables_proxy() && !request.force_new_cluster {
+        print_line(PROXY_HINT)?;
+    }
     if request.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
@@ -266,6 +272,9 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     print_line("Swarm updated.")?;
+    if args.spec.proxy.enables_proxy() {
+        print_line(PROXY_HINT)?;
+    }
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
     if args.spec.autolock == Some(true) && !was_locked {
         print_unlock_instructions(cli).await?;

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use std::fmt::Write as _;
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::{Inspector, ObjectKind, Struct, Value, human};
-use swarm_types::{LocalNodeState, Swarm, SwarmInfo};
+use swarm_types::{LocalNodeState, ProxySpec, Swarm, SwarmInfo};
 
 pub(crate) async fn info(args: &FormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
@@ -235,6 +235,9 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
     let works = info.control_available && info.error.is_empty() && info.local_node_state != LocalNodeState::Error;
     if let Some(cluster) = info.cluster.as_ref().filter(|_| works) {
         cluster_part(out, info, cluster);
+        if let Some(proxy) = cluster.spec.proxy.as_ref().filter(|proxy| proxy.enabled) {
+            proxy_part(out, proxy);
+        }
     }
     let _ = writeln!(out, "  Node Address: {}", info.node_addr);
     let mut managers: Vec<&str> = info.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
@@ -244,6 +247,26 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
         for address in managers {
             let _ = writeln!(out, "   {address}");
         }
+    }
+}
+
+fn proxy_part(out: &mut String, proxy: &ProxySpec) {
+    let trusted: Vec<String> = proxy.trusted_proxies.iter().map(ToString::to_string).collect();
+    let settings = [
+        ("HTTP Port", proxy.http_port.to_string()),
+        ("HTTPS Port", proxy.https_port.to_string()),
+        ("Constraints", proxy.constraints.join(", ")),
+        ("Trusted IPs", trusted.join(", ")),
+        ("PROXY Protocol", proxy.proxy_protocol.to_string()),
+        ("Access Log", proxy.access_log.to_string()),
+        ("Max Connections", proxy.max_connections.to_string()),
+        ("Max Connections Per Client", proxy.max_connections_per_client.to_string()),
+        ("ACME Email", proxy.acme.email.clone()),
+        ("ACME Directory", proxy.acme.directory.clone()),
+    ];
+    let _ = writeln!(out, "  Proxy:");
+    for (name, value) in settings.iter().filter(|(_, value)| !value.is_empty()) {
+        let _ = writeln!(out, "   {name}: {value}");
     }
 }
 

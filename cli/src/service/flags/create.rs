@@ -5,6 +5,7 @@ use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
+use swarm_routing::RouteSpec;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
 
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -33,6 +34,8 @@ pub(crate) struct CreateFlags {
     /// Publish a port as a node port
     #[arg(short = 'p', long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish: Vec<Ports>,
+    #[arg(long, value_name = "route", help = "Serve a port of the tasks over HTTPS through the proxy (HOST[/PATH][:PORT])")]
+    pub(crate) route: Vec<RouteSpec>,
     /// Network attachments
     #[arg(long, value_name = "network", value_parser = parse::network)]
     pub(crate) network: Vec<NetworkAttachmentConfig>,

@@ -6,6 +6,7 @@ use crate::service::flags::file::{self, FileFlag};
 use crate::service::flags::generic_resource;
 use crate::service::flags::parse;
 use crate::service::flags::port::Ports;
+use swarm_routing::RouteSpec;
 use swarm_types::{Mount, NetworkAttachmentConfig, PlacementPreference, Ulimit};
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
@@ -52,6 +53,10 @@ pub(crate) struct UpdateFlags {
     /// Remove a published port by its target port
     #[arg(long, value_name = "port", value_parser = parse::ports)]
     pub(crate) publish_rm: Vec<Ports>,
+    #[arg(long, value_name = "route", help = "Add a route of the proxy, or change its port (HOST[/PATH][:PORT])")]
+    pub(crate) route_add: Vec<RouteSpec>,
+    #[arg(long, value_name = "route", help = "Remove a route of the proxy (HOST[/PATH])")]
+    pub(crate) route_rm: Vec<RouteSpec>,
     /// Add a network
     #[arg(long, value_name = "network", value_parser = parse::network)]
     pub(crate) network_add: Vec<NetworkAttachmentConfig>,

@@ -2,6 +2,7 @@
 
 use super::fields::host_lines;
 use super::merge;
+use super::routes::merge_routes;
 use crate::error::{CliError, CliResult};
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::generic_resource;
@@ -40,9 +41,11 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     merge::resources(&flags.resources, &mut task);
     merge::restart_policy(&flags.restart, &mut task);
     merge::log_driver(&flags.container, &mut task, lookup);
+    let mut labels = pairs(&flags.label);
+    merge_routes(&mut labels, &[], &flags.route)?;
     Ok(ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
-        labels: pairs(&flags.label),
+        labels,
         mode,
         task_template: task,
         endpoint_spec: Some(EndpointSpec { mode: Some(endpoint_mode), ports: ports(&flags.publish) }),

@@ -6,6 +6,7 @@ use super::build::{ports, reject_update_config_for_jobs};
 use super::fields::{default_restart_policy, set_if_some};
 use super::merge_container;
 use super::merge_lists::{merge_pairs, remove_items, without_duplicates};
+use super::routes::merge_routes;
 use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
 use crate::service::flags::parse::pairs;
@@ -17,6 +18,7 @@ use swarm_types::{
 
 pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> CliResult {
     merge_pairs(&mut spec.labels, &flags.label_rm, &flags.label_add);
+    merge_routes(&mut spec.labels, &flags.route_rm, &flags.route_add)?;
     merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;
     resources(&flags.resources, &mut spec.task_template);
     generic_resources(flags, &mut spec.task_template)?;

@@ -350,3 +350,22 @@ fn update_policies_begin_with_dockers_defaults() {
     assert!(created("--update-order sideways").is_err());
     assert!(created("--rollback-max-failure-ratio half").is_err_and(|e| e.contains("strconv.ParseFloat")));
 }
+
+#[test]
+fn route_flags_edit_one_label() {
+    let spec = created("--label swarm.route=a.test:81 --route a.test/api:82 --route b.test").unwrap();
+    let labels = |line| updated_from(spec.clone(), line).map(|spec| spec["Labels"].clone());
+    for (line, expected) in [
+        ("", "a.test:81,a.test/api:82,b.test"),
+        ("--route-add A.test:90 --route-add c.test", "a.test:90,a.test/api:82,b.test,c.test"),
+        ("--route-rm a.test", "a.test/api:82,b.test"),
+        ("--route-add b.test:83 --route-rm b.test --route-rm a.test/api:82", "a.test:81,b.test:83"),
+    ] {
+        assert_eq!(labels(line), Ok(json!({"swarm.route": expected})), "{line}");
+    }
+    assert_eq!(labels("--route-rm a.test --route-rm a.test/api --route-rm b.test"), Ok(json!({})));
+    assert_eq!(
+        labels("--route-rm b.test/api").unwrap_err(),
+        "cannot remove the route b.test/api: the label swarm.route of the service has a.test:81, a.test/api:82, b.test"
+    );
+}
