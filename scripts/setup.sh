@@ -29,6 +29,8 @@ openssl openssl
 node nodejs
 npm npm
 skopeo skopeo
+chromium chromium
+certutil libnss3-tools
 cfssl golang-cfssl
 ps procps
 cgroupfs-mount cgroupfs-mount
@@ -64,6 +66,9 @@ if command -v busybox >/dev/null 2>&1 && ! busybox --list 2>/dev/null | grep -qx
 fi
 # The docker-py test creates a virtual environment with Debian's Python.
 /usr/bin/python3 -c "import ensurepip, venv" 2>/dev/null || need python3-venv
+# The proxy's tests run these clients and servers.
+/usr/bin/python3 -c "import grpc" 2>/dev/null || need python3-grpcio
+/usr/bin/python3 -c "import websockets" 2>/dev/null || need python3-websockets
 # Crates with C code need the libc headers.
 [ -e /usr/include/stdio.h ] || need libc6-dev
 

@@ -6,6 +6,7 @@ mod membership;
 mod networks;
 mod one_host;
 mod operations;
+mod proxy;
 mod services;
 
 use std::process::ExitCode;
@@ -14,6 +15,7 @@ fn main() -> ExitCode {
     // The longest scenarios come first, so that none of them runs alone at the end.
     let scenarios = [
         compatibility::conformance::scenarios,
+        proxy::scenarios,
         membership::autolock_and_ca::scenarios,
         operations::recovery::scenarios,
         membership::roles::scenarios,

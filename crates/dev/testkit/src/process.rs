@@ -46,6 +46,19 @@ impl Process {
         wait_for_exit(self.pid, Duration::from_secs(10))
     }
 
+    /// Returns a field of `/proc/PID/status`, such as `Uid`.
+    pub fn status_field(&self, name: &str) -> Result<String> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid))?;
+        let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        Ok(value.with_context(|| format!("process {} has no {name}", self.pid))?.trim().to_owned())
+    }
+
+    /// Lists the threads. Each one has its own user and capabilities.
+    pub fn threads(&self) -> Result<Vec<Self>> {
+        let entries = fs::read_dir(format!("/proc/{}/task", self.pid))?;
+        entries.map(|entry| Ok(Self { pid: entry?.file_name().to_string_lossy().parse()?, ..self.clone() })).collect()
+    }
+
     /// Whether the process runs: it exists and is no zombie.
     #[must_use]
     pub fn alive(&self) -> bool {
