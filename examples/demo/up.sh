@@ -9,7 +9,7 @@ if [ "${SWARM_DEMO_BUILT:-}" != yes ]; then
 	say "building"
 	# The first build is faster without incremental compilation.
 	[ -d "${CARGO_TARGET_DIR:-$root/target}/debug/incremental" ] || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-	(cd "$root" && cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager)
+	(cd "$root" && cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy)
 	if [ "$(id -u)" -ne 0 ]; then
 		exec sudo --preserve-env=CARGO_TARGET_DIR,SWARM_DEMO_DIR SWARM_DEMO_BUILT=yes sh "$0"
 	fi

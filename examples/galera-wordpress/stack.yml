@@ -42,6 +42,7 @@ services:
       - salt
     deploy:
       replicas: 2
+      labels: {swarm.route: "blog.example.com:80"}
       update_config: {order: start-first}
 
 networks:

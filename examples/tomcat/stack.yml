@@ -9,6 +9,7 @@ services:
       start_period: 10m
     deploy:
       replicas: 3
+      labels: {swarm.route: "tomcat.example.com:8080"}
       update_config: {order: start-first, delay: 2s}
       resources:
         limits: {memory: 256M}
