@@ -192,7 +192,7 @@ fn kind(key: Key) -> Option<&'static str> {
         Key::Network(_) => Some("network"),
         Key::Secret(_) => Some("secret"),
         Key::Config(_) => Some("config"),
-        Key::Cluster | Key::Task(_) | Key::Spec(_) => None,
+        Key::Cluster | Key::Task(_) | Key::Spec(_) | Key::Certificate(_) => None,
     }
 }
 
@@ -206,7 +206,7 @@ fn id_and_name(object: &Object) -> Option<(String, String)> {
         Object::Network(network) => Some((network.id.to_string(), network.spec.name.clone())),
         Object::Secret(secret) => Some((secret.id.to_string(), secret.spec.name.clone())),
         Object::Config(config) => Some((config.id.to_string(), config.spec.name.clone())),
-        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) => None,
+        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) => None,
     }
 }
 
@@ -218,7 +218,7 @@ fn timestamps(object: &Object) -> (Timestamp, Timestamp) {
         Object::Network(network) => (network.created_at, network.created_at),
         Object::Secret(secret) => (secret.created_at, secret.updated_at),
         Object::Config(config) => (config.created_at, config.updated_at),
-        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) => Default::default(),
+        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) => Default::default(),
     }
 }
 

@@ -28,6 +28,7 @@ mod x509;
 
 mod ca;
 mod credentials;
+mod server_certificate;
 mod store;
 
 mod authorization;
@@ -43,6 +44,7 @@ pub use crypto::{RandomError, random_bytes};
 pub use identity::{IdentityError, NODE_BACKDATE, NodeIdentity, NodeSubject, ROOT_NAME, Role, StateIndex, node_names, peer_identity};
 pub use key::{KeyError, NodeKey};
 pub use roots::{ChainError, DigestMismatch, RootBundle, RootDigest, RootsError, TlsInfo};
+pub use server_certificate::{InvalidServerCertificate, IssueError, ServerCertificate};
 pub use store::key_wrapping::WrappingKey;
 pub use store::{CertStore, StoreError, StoredIdentity};
 pub use tls::live_identity::LiveIdentity;

@@ -143,6 +143,7 @@ impl State {
             Object::Network(network) => require_free_name(self.networks.name_holder(network).map(Key::Network)),
             Object::Secret(secret) => require_free_name(self.secrets.name_holder(secret).map(Key::Secret)),
             Object::Config(config) => require_free_name(self.configs.name_holder(config).map(Key::Config)),
+            Object::Certificate(certificate) => require_free_name(self.certificates.name_holder(certificate).map(Key::Certificate)),
             Object::Cluster(_) | Object::Node(_) | Object::Spec(_) => Ok(()),
         }
     }
@@ -212,6 +213,10 @@ fn with_version(object: Object, index: u64) -> Object {
         Object::Config(mut c) => {
             Arc::make_mut(&mut c).version = version;
             Object::Config(c)
+        }
+        Object::Certificate(mut c) => {
+            Arc::make_mut(&mut c).version = version;
+            Object::Certificate(c)
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{Cluster, Network, Node, Service, Task};
+use crate::{Certificate, Cluster, Network, Node, Service, Task};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, TaskState,
-    Version,
+    Actor, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId,
+    TaskId, TaskState, Version,
 };
 
 /// One log entry. Each batch succeeds or fails on its own.
@@ -48,6 +48,7 @@ pub enum Object {
     Network(Arc<Network>),
     Secret(Arc<Secret>),
     Config(Arc<Config>),
+    Certificate(Arc<Certificate>),
 }
 
 /// Identifies an object.
@@ -61,6 +62,7 @@ pub enum Key {
     Network(NetworkId),
     Secret(SecretId),
     Config(ConfigId),
+    Certificate(CertificateId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -73,6 +75,7 @@ pub enum Table {
     Networks,
     Secrets,
     Configs,
+    Certificates,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -121,6 +124,7 @@ impl Object {
             Self::Network(n) => Key::Network(n.id),
             Self::Secret(s) => Key::Secret(s.id),
             Self::Config(c) => Key::Config(c.id),
+            Self::Certificate(c) => Key::Certificate(c.id),
         }
     }
 
@@ -135,6 +139,7 @@ impl Object {
             Self::Network(n) => n.version,
             Self::Secret(s) => s.version,
             Self::Config(c) => c.version,
+            Self::Certificate(c) => c.version,
         }
     }
 
@@ -166,6 +171,7 @@ impl Key {
             Self::Network(_) => Table::Networks,
             Self::Secret(_) => Table::Secrets,
             Self::Config(_) => Table::Configs,
+            Self::Certificate(_) => Table::Certificates,
         }
     }
 }
@@ -174,9 +180,15 @@ impl Table {
     /// Returns the first release that has the table.
     pub(crate) fn since(self) -> Release {
         match self {
-            Self::Cluster | Self::Nodes | Self::Services | Self::Tasks | Self::Specs | Self::Networks | Self::Secrets | Self::Configs => {
-                Release::FIRST
-            }
+            Self::Cluster
+            | Self::Nodes
+            | Self::Services
+            | Self::Tasks
+            | Self::Specs
+            | Self::Networks
+            | Self::Secrets
+            | Self::Configs
+            | Self::Certificates => Release::FIRST,
         }
     }
 }

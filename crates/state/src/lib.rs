@@ -12,6 +12,7 @@
 //! The crate has no clock, randomness or I/O.
 
 pub mod apply;
+mod certificate;
 pub mod change;
 mod claims;
 mod id_map;
@@ -28,6 +29,7 @@ mod task_table;
 pub mod view;
 
 pub use apply::{ApplyOutcome, Event};
+pub use certificate::*;
 pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use id_map::{IdHasher, IdMap};
 pub use objects::*;

@@ -1,6 +1,6 @@
 //! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
 
-use crate::named_table::Named;
+use crate::{AcmeAccount, KeyedChain, named_table::Named};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -52,6 +52,11 @@ pub struct Cluster {
     /// The newest release whose features the version gate has admitted. `None` stands for [`Release::FIRST`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_release: Option<Release>,
+    /// The CA for the certificates of routes. It is apart from the root CA, so that no route can name a node's identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route_ca: Option<KeyedChain>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme_account: Option<AcmeAccount>,
 }
 
 /// A manager of a newer epoch of the same cluster.
@@ -115,6 +120,8 @@ impl Cluster {
             restored_at: None,
             backed_up_at: None,
             min_release: None,
+            route_ca: None,
+            acme_account: None,
         }
     }
 

@@ -3,8 +3,8 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable, payload_table::PayloadTable,
-    task_table::TaskTable,
+    Certificate, Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable,
+    payload_table::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
@@ -28,6 +28,7 @@ pub struct State {
     pub(crate) secrets: PayloadTable<SecretId>,
     pub(crate) configs: PayloadTable<ConfigId>,
     pub(crate) networks: NamedTable<Network>,
+    pub(crate) certificates: NamedTable<Certificate>,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
@@ -240,6 +241,15 @@ impl State {
     }
 
     #[must_use]
+    pub fn certificate_named(&self, name: &str) -> Option<&Arc<Certificate>> {
+        self.certificates.named(name)
+    }
+
+    pub fn certificates(&self) -> impl DoubleEndedIterator<Item = &Arc<Certificate>> {
+        self.certificates.values()
+    }
+
+    #[must_use]
     pub fn get(&self, key: Key) -> Option<Object> {
         match key {
             Key::Cluster => self.cluster.clone().map(Object::Cluster),
@@ -250,6 +260,7 @@ impl State {
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
             Key::Secret(id) => self.secrets.rows.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
+            Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
         }
     }
 
@@ -274,6 +285,7 @@ impl State {
             Object::Network(new) => self.networks.insert(new).map(Object::Network),
             Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
+            Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
                 self.use_service_specs(&new, 1);
@@ -314,6 +326,7 @@ impl State {
             Key::Network(id) => self.networks.remove(&id).map(Object::Network),
             Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
+            Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);

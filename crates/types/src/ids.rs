@@ -115,6 +115,8 @@ id!(/// A secret.
     SecretId);
 id!(/// A config.
     ConfigId);
+id!(/// The certificates of one name of the reverse proxy.
+    CertificateId);
 id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.

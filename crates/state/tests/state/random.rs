@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::{Change, Key, Network, Object, State, StoredSpec, Task};
+use swarm_state::{Certificate, Change, Key, Network, Object, State, StoredSpec, Task};
 use swarm_types::{Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version};
 
 /// Describes one change. There are few objects, so changes often collide. Some values of `fault` produce an invalid change.
@@ -33,7 +33,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         7 => Key::Spec(id(which)),
         8 => Key::Network(id(which)),
         9 | 10 => Key::Secret(id(which)),
-        11 | 12 => Key::Config(id(which)),
+        11 => Key::Config(id(which)),
+        12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
         _ => Key::Cluster,
     };
     let version = if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
@@ -76,6 +77,10 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         Key::Config(_) => {
             let config = payload(which, NAMES[usize::from(detail % 4)]);
             Object::Config(Arc::new(Config { version, ..config }))
+        }
+        Key::Certificate(id) => {
+            let certificate = Certificate::new(id, NAMES[usize::from(detail % 4)].to_owned());
+            Object::Certificate(Arc::new(Certificate { version, ..certificate }))
         }
         Key::Cluster => {
             let mut cluster = cluster();
@@ -204,7 +209,7 @@ proptest! {
             }
         }
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
-        prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
+        prop_assert_eq!(objects + state.certificates().count() + usize::from(state.cluster().is_some()), watched.len());
     }
 
     #[test]

@@ -5,3 +5,4 @@ pub mod diagnosis;
 pub mod distribution;
 pub(crate) mod finding;
 pub mod network_inspection;
+pub mod routes;

@@ -83,7 +83,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                 }
             }
             // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
-            Key::Secret(_) | Key::Config(_) => {}
+            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) => {}
             Key::Service(_) | Key::Spec(_) => {}
         }
     }

@@ -1,0 +1,51 @@
+//! Defines the response of `GET /swarm/routes`. Docker has no such endpoint.
+
+use crate::{Finding, Timestamp, text_enum::text_enum};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteList {
+    /// While the proxy is off, there are no routes.
+    pub enabled: bool,
+    /// The root of the cluster's CA for routes, PEM. Empty until the proxy has been on.
+    #[serde(rename = "CACert")]
+    pub ca_cert: String,
+    pub routes: Vec<RouteStatus>,
+}
+
+/// A route, or a service whose labels have problems and define no route.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteStatus {
+    /// The name in metrics and logs. Empty for a service without a route.
+    pub name: String,
+    /// The host and the path, or the rule if it has other conditions.
+    pub host: String,
+    pub service: String,
+    pub healthy_tasks: u64,
+    pub desired_tasks: u64,
+    /// Empty for a route without TLS.
+    pub certificates: Vec<CertificateStatus>,
+    pub problems: Vec<Finding>,
+}
+
+/// The certificate that the proxies serve for one name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CertificateStatus {
+    pub name: String,
+    pub source: CertificateSource,
+    /// The name of the secret, if that is the source.
+    pub secret: String,
+    pub expires_at: Timestamp,
+}
+
+text_enum! {
+    #[derive(Default)]
+    CertificateSource as "CertificateSource" {
+        Secret = "secret",
+        Acme = "acme",
+        #[default] ClusterCa = "cluster-ca",
+    }
+}
