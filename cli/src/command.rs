@@ -10,6 +10,7 @@ use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
 use crate::output::{help_width, print, print_line, print_to_stderr};
 use crate::payload::{self, ConfigCommand, SecretCommand};
+use crate::route::{self, RouteCommand};
 use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
@@ -53,6 +54,9 @@ enum RootCommand {
     /// Manage networks
     #[command(subcommand, override_usage = "COMMAND")]
     Network(NetworkCommand),
+    /// Show the routes of the reverse proxy
+    #[command(subcommand, override_usage = "COMMAND")]
+    Route(RouteCommand),
     /// Manage the volumes of this host
     #[command(subcommand, override_usage = "COMMAND")]
     Volume(VolumeCommand),
@@ -179,6 +183,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Secret(command) => payload::run_secret(command, invocation, &cli).await,
             RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
+            RootCommand::Route(command) => route::run(command, invocation, &cli).await,
             RootCommand::Volume(command) => volume::run(command, invocation, &cli).await,
             RootCommand::Inspect(args) => inspect_any::inspect(&args, invocation, &cli).await,
             RootCommand::System(command) => system::run(command, invocation, &cli).await,

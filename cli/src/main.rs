@@ -20,6 +20,7 @@ mod prompt;
 mod prune;
 mod query;
 mod render;
+mod route;
 mod service;
 mod stack;
 mod suggestion;

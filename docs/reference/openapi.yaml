@@ -49,6 +49,28 @@ paths:
         "400":
           $ref: "#/components/responses/Error"
           description: The scope is unknown.
+  /swarm/routes:
+    get:
+      operationId: listRoutes
+      x-served-by: manager
+      summary: List the routes of the reverse proxy with their certificates and problems
+      description: Serves `swarm route ls` and `swarm route ca`. The response has no keys.
+      responses:
+        "200":
+          description: The routes, sorted by host.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [Enabled, CACert, Routes]
+                properties:
+                  Enabled: {type: boolean, description: Whether the proxy is on. Otherwise there are no routes.}
+                  CACert: {type: string, description: The PEM root of the cluster's CA for routes. Empty until the proxy has been on.}
+                  Routes:
+                    type: array
+                    items: {$ref: "#/components/schemas/RouteStatus"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/networks/diagnose:
     get:
       operationId: diagnoseNetworks
@@ -217,6 +239,30 @@ components:
     Id:
       type: string
       pattern: "^[0-9a-z]{25}$"
+    RouteStatus:
+      type: object
+      description: A route, or a service whose labels have problems and define no route.
+      required: [Name, Host, Service, HealthyTasks, DesiredTasks, Certificates, Problems]
+      properties:
+        Name: {type: string, description: The name in metrics and logs. Empty for a service without a route.}
+        Host: {type: string, description: "The host and the path, or the rule if it has other conditions."}
+        Service: {type: string, description: The name of the service that has the labels.}
+        HealthyTasks: {type: integer}
+        DesiredTasks: {type: integer}
+        Certificates:
+          type: array
+          description: The served certificate of each name. Empty for a route without TLS.
+          items:
+            type: object
+            required: [Name, Source, Secret, ExpiresAt]
+            properties:
+              Name: {type: string, description: Empty for the certificate of unknown names.}
+              Source: {type: string, enum: [secret, acme, cluster-ca]}
+              Secret: {type: string, description: The name of the secret if that is the source.}
+              ExpiresAt: {type: string, format: date-time}
+        Problems:
+          type: array
+          items: {$ref: "#/components/schemas/Finding"}
     Finding:
       type: object
       description: The result of one check.

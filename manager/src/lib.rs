@@ -24,6 +24,7 @@ mod metrics;
 pub mod node_streams;
 pub mod peer;
 pub mod planner_loop;
+mod proxy;
 mod quota;
 pub mod raft;
 pub mod recovery;

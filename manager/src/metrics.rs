@@ -61,6 +61,7 @@ impl MetricSources {
         if leadership.is_own() {
             add_cluster(&mut out, &store);
             self.add_services(&mut out, &store.state());
+            crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
         }
         Ok(out.encode())
     }

@@ -4,7 +4,7 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    handlers::{backup, diagnose, doctor, events, logs, networks, nodes, payloads, services, swarm, tasks},
+    handlers::{backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks},
     request::ApiRequest,
     status::ApiResult,
 };
@@ -21,6 +21,7 @@ const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/unlockkey", Managers, Read(swarm::unlock_key)),
     endpoint("GET", "/swarm/networks/diagnose", Managers, FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
     endpoint("GET", "/swarm/doctor", Managers, LeaderFanOutRead(|c, _, s| doctor::check_cluster(c, s).boxed())),
+    endpoint("GET", "/swarm/routes", Managers, Read(routes::list)),
     endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
     endpoint("POST", "/swarm/renew-expired", LocalSocket, Stream(swarm::renew_expired)),
     endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),

@@ -139,6 +139,8 @@ pub enum ApiError {
     PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
     #[error("only updates to Labels are allowed")]
     OnlyLabels,
+    #[error("a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}")]
+    CertificateSecret(swarm_pki::InvalidServerCertificate),
     #[error("invalid {0} version")]
     PayloadVersion(&'static str),
     /// The object changed since the version that the request names.
@@ -239,9 +241,12 @@ impl ApiError {
             | Self::RollbackOption(_)
             | Self::Swarm(InvalidSwarmSpec::Name)
             | Self::Rotation(RotationError::Protocol(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Reference(_) | Self::PayloadsMissing { .. } | Self::Payload(_) | Self::PayloadInUse { .. } | Self::OnlyLabels => {
-                WireFormat::Rpc(InvalidArgument)
-            }
+            Self::Reference(_)
+            | Self::PayloadsMissing { .. }
+            | Self::Payload(_)
+            | Self::PayloadInUse { .. }
+            | Self::OnlyLabels
+            | Self::CertificateSecret(_) => WireFormat::Rpc(InvalidArgument),
             Self::Invalid(_) | Self::Label(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => {
                 WireFormat::Rpc(InvalidArgument)
             }

@@ -6,7 +6,9 @@ use crate::api::{
 };
 use std::{marker::PhantomData, sync::Arc};
 use swarm_state::{Change, Guard, State};
-use swarm_types::{ConfigId, ContainerSpec, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload};
+use swarm_types::{
+    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
+};
 
 pub(in crate::api) struct CreatePayload<K> {
     spec: PayloadSpec,
@@ -27,6 +29,7 @@ impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
             return Err(unsupported::SECRET_DRIVER.into());
         }
         check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
+        check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
         let now = crate::now();
         Ok(Arc::new(PayloadObject { id: K::random(), version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
     }
@@ -82,6 +85,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         if self.spec.name != object.spec.name || (!self.spec.data.is_empty() && self.spec.data != object.spec.data) {
             return Err(ApiError::OnlyLabels);
         }
+        check_certificate::<K>(&self.spec.labels, &object.spec.data)?;
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
@@ -90,6 +94,13 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
         object.updated_at = crate::now();
         Ok(WritePlan::new(vec![Change::update(K::into_object(Arc::new(object)))], ()))
     }
+}
+
+fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<()> {
+    if K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL) {
+        swarm_pki::ServerCertificate::from_pem(data.bytes()).map_err(ApiError::CertificateSecret)?;
+    }
+    Ok(())
 }
 
 /// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.

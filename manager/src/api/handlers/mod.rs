@@ -8,6 +8,7 @@ pub(super) mod logs;
 pub(super) mod networks;
 pub(super) mod nodes;
 pub(super) mod payloads;
+pub(super) mod routes;
 pub(super) mod services;
 pub(super) mod swarm;
 pub(super) mod tasks;

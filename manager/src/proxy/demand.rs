@@ -1,0 +1,75 @@
+//! Lists the names that need a certificate, and the secrets that provide one.
+
+use rustls_pki_types::ServerName;
+use std::collections::BTreeMap;
+use swarm_pki::ServerCertificate;
+use swarm_routing::Route;
+use swarm_state::State;
+use swarm_types::{CERTIFICATE_LABEL, SecretId, Timestamp, Version};
+
+/// The names of the routes, each with the newest spec version of the cluster and of the name's services.
+pub(super) type RoutedNames = BTreeMap<String, Version>;
+
+pub(super) fn routed_names(state: &State, routes: &[Route]) -> RoutedNames {
+    let of_cluster = state.cluster().map(|cluster| cluster.spec_version).unwrap_or_default();
+    let mut names = RoutedNames::from([(String::new(), of_cluster)]);
+    for route in routes {
+        let of_service = state.service(route.service).map(|service| service.spec_version).unwrap_or_default();
+        for name in route.certificate_names().into_iter().filter(|name| is_certifiable(name)) {
+            let version = names.entry(name).or_insert(of_cluster);
+            *version = of_service.max(*version);
+        }
+    }
+    names
+}
+
+fn is_certifiable(name: &str) -> bool {
+    ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok() && !name.contains(char::is_uppercase)
+}
+
+/// The order of the fields is the order of preference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SecretCertificate {
+    pub(super) expires_at: Timestamp,
+    created_at: Timestamp,
+    pub(super) id: SecretId,
+    pub(super) starts_at: Timestamp,
+}
+
+/// The secrets with the label [`CERTIFICATE_LABEL`], by the names in their certificates.
+#[derive(Default)]
+pub(super) struct SecretIndex(BTreeMap<String, Vec<SecretCertificate>>);
+
+impl SecretIndex {
+    pub(super) fn new(state: &State) -> Self {
+        let mut index = Self::default();
+        for secret in state.secrets().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL)) {
+            // Admission rejects a secret that does not parse.
+            let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else { continue };
+            let certificate = SecretCertificate {
+                expires_at: Timestamp::from_system(parsed.not_after),
+                created_at: secret.created_at,
+                id: secret.id,
+                starts_at: Timestamp::from_system(parsed.not_before),
+            };
+            for name in parsed.names.into_iter().filter(|name| is_certifiable(name)) {
+                index.0.entry(name).or_default().push(certificate);
+            }
+        }
+        index
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// Includes the secrets that are not valid now. A wildcard covers one label.
+    pub(super) fn covering(&self, name: &str) -> impl Iterator<Item = &SecretCertificate> + use<'_> {
+        let by_wildcard = name.split_once('.').and_then(|(_, parent)| self.0.get(&format!("*.{parent}")));
+        self.0.get(name).into_iter().chain(by_wildcard).flatten()
+    }
+
+    pub(super) fn best(&self, name: &str, now: Timestamp) -> Option<&SecretCertificate> {
+        self.covering(name).filter(|secret| (secret.starts_at..secret.expires_at).contains(&now)).max()
+    }
+}

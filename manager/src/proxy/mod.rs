@@ -1,0 +1,24 @@
+//! Derives the routes of the reverse proxy from the state, obtains their certificates, and reports their status.
+//!
+//! Invariants:
+//! - While the proxy is off, the module computes and writes nothing.
+//! - Keys leave the managers only in backups and in the sessions of the nodes that run a proxy. The keys of the CA and of the ACME account
+//!   reach no proxy.
+//! - An order is stored before its first request, so the back-off and the rate limits hold over restarts and elections.
+
+mod routes;
+mod served;
+
+mod acme;
+pub(crate) mod certificate_loop;
+mod demand;
+mod plan;
+mod writes;
+
+mod monitoring;
+mod status;
+
+pub(crate) use monitoring::{add_route_metrics, check_routes};
+pub(crate) use routes::{compile_routes, runs_on};
+pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};
+pub(crate) use status::list_routes;

@@ -1,0 +1,55 @@
+//! Turns the status of the routes into the findings of `swarm doctor` and into metrics. Both are absent while the proxy is off.
+
+use super::{
+    acme::{
+        schedule::failure_at,
+        settings::{directory_url, uses_acme},
+    },
+    status::{CERTIFICATE_CHECK, ROUTE_CHECK, check_nodes, list_routes},
+};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_metrics::{Exposition, LabelSet};
+use swarm_state::State;
+use swarm_types::{Finding, Severity, Timestamp, routes::RouteStatus};
+
+pub(crate) fn check_routes(state: &State, now: Timestamp) -> Vec<Finding> {
+    let Some(proxy) = state.proxy() else { return Vec::new() };
+    let problems = check_nodes(state, proxy).into_iter().chain(list_routes(state, now).routes.into_iter().flat_map(|route| route.problems));
+    let mut messages = BTreeSet::new();
+    let mut findings: Vec<_> = problems.filter(|finding| messages.insert(finding.message.clone())).collect();
+    for (check, message) in [(ROUTE_CHECK, "every route has a healthy task"), (CERTIFICATE_CHECK, "every route has its certificates")] {
+        if findings.iter().all(|finding| finding.check != check) {
+            findings.push(Finding::ok(check, message));
+        }
+    }
+    findings
+}
+
+pub(crate) fn add_route_metrics(out: &mut Exposition, state: &State, now: Timestamp) {
+    let Some(proxy) = state.proxy() else { return };
+    let routes = list_routes(state, now).routes;
+    let labels = |route: &RouteStatus| LabelSet::new(&[("route", &route.name), ("service", &route.service)]);
+    let healthy = routes.iter().filter(|route| !route.name.is_empty()).map(|route| (labels(route), route.healthy_tasks));
+    out.add_gauges("route_healthy_tasks", "Tasks that can serve a route", healthy);
+    let count_errors = |route: &RouteStatus| route.problems.iter().filter(|problem| problem.severity == Severity::Error).count();
+    out.add_gauges(
+        "route_errors",
+        "Problems that keep a route from working",
+        routes.iter().map(|route| (labels(route), count_errors(route))),
+    );
+
+    let served: BTreeMap<_, _> = routes.iter().flat_map(|route| &route.certificates).map(|served| (&served.name, served)).collect();
+    let days_left = served.values().map(|served| {
+        (
+            LabelSet::new(&[("host", &served.name), ("source", served.source.as_str())]),
+            served.expires_at.since(now).as_secs_f64() / 86_400.0,
+        )
+    });
+    out.add_gauges("route_certificate_days_left", "Days until the served certificate of a host expires", days_left);
+    let failures = served.keys().filter(|name| uses_acme(&proxy.acme, name)).filter_map(|name| {
+        let certificate = state.certificate_named(name).filter(|certificate| certificate.secret.is_none())?;
+        let count = failure_at(certificate, directory_url(&proxy.acme)).map_or(0, |failure| failure.count);
+        Some((LabelSet::new(&[("host", name)]), u64::from(count)))
+    });
+    out.add_gauges("route_certificate_failures", "Failed ACME attempts for a host since the last success", failures);
+}
