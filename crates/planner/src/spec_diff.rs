@@ -1,6 +1,6 @@
 //! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
 
-use crate::{defaults::normalized, template::Template};
+use crate::{allocator::addresses::template_needs_ingress, defaults::normalized, template::Template};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{EndpointMode, PublishMode, SharedSpec, TaskSpec};
@@ -46,7 +46,7 @@ impl SpecDiff {
             endpoint.mode.get_or_insert(EndpointMode::Vip);
             endpoint
         };
-        if ports(old) != ports(new) {
+        if ports(old) != ports(new) || template_needs_ingress(old) != template_needs_ingress(new) {
             return Self::Different;
         }
         if old.template == new.template {

@@ -12,7 +12,9 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Attachment, Change, Network, Node, Object, State};
-use swarm_types::{NetworkId, NodeId, PortConfig, PublishMode, ServiceSpec, SharedSpec, Subnet, TaskSpec, Timestamp};
+use swarm_types::{
+    EndpointSpec, Labels, NetworkId, NodeId, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, Subnet, TaskSpec, Timestamp,
+};
 
 /// The address families as values of `is_ipv4`, in the order of allocation and display.
 const FAMILIES: [bool; 2] = [true, false];
@@ -21,11 +23,10 @@ const ADDRESSES_TRIED_MAX: u128 = 1 << 20;
 
 /// Returns the cluster networks of a template in its own order, with the ingress network last. Fails if one does not exist.
 pub(crate) fn networks_of(state: &State, spec: &SharedSpec) -> Result<Vec<NetworkId>, String> {
-    let ports = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    required_networks(state, &spec.template, ports)
+    required_networks(state, &spec.template, template_needs_ingress(spec))
 }
 
-pub(crate) fn required_networks(state: &State, template: &TaskSpec, ports: &[PortConfig]) -> Result<Vec<NetworkId>, String> {
+pub(crate) fn required_networks(state: &State, template: &TaskSpec, needs_ingress: bool) -> Result<Vec<NetworkId>, String> {
     let mut networks = Vec::new();
     // A target that is not an id names one of the engine's own networks.
     for id in template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok()) {
@@ -36,15 +37,27 @@ pub(crate) fn required_networks(state: &State, template: &TaskSpec, ports: &[Por
             networks.push(id);
         }
     }
-    if ports.iter().any(is_ingress_port) {
+    if needs_ingress {
         let ingress = state.ingress().ok_or("service needs ingress network, but no ingress network is present")?;
         networks.push(ingress.id);
     }
     Ok(networks)
 }
 
-pub(crate) fn has_ingress_ports(spec: &ServiceSpec) -> bool {
-    spec.endpoint_spec.as_ref().is_some_and(|e| e.ports.iter().any(is_ingress_port))
+/// Whether the service publishes a port in the routing mesh, or has a route and no network on which the proxy could reach it.
+#[must_use]
+pub fn needs_ingress(spec: &ServiceSpec) -> bool {
+    is_on_ingress(&spec.task_template, spec.endpoint_spec.as_ref(), &spec.labels)
+}
+
+pub(crate) fn template_needs_ingress(spec: &SharedSpec) -> bool {
+    is_on_ingress(&spec.template, spec.endpoint.as_ref(), &spec.service_labels)
+}
+
+/// Ignores whether the proxy is on, so that this setting replaces no task.
+fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &Labels) -> bool {
+    endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port))
+        || labels.contains_key(ROUTE_LABEL) && template.networks.iter().all(|network| network.target == "bridge")
 }
 
 pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {

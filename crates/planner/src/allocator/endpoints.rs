@@ -20,7 +20,7 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
     let mode = spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or_default();
     let requested = spec.endpoint_spec.as_ref().map_or(&[][..], |e| &e.ports);
     let networks = match mode {
-        EndpointMode::Vip => required_networks(pass.state, &spec.task_template, requested)?,
+        EndpointMode::Vip => required_networks(pass.state, &spec.task_template, requested.iter().any(is_ingress_port))?,
         EndpointMode::Dnsrr => Vec::new(),
     };
     let mut endpoint = service.endpoint.clone();
@@ -61,7 +61,8 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         let allocations = &mut pass.allocations;
         let free =
             |number: &u32| state.port_holder(port.protocol, *number).is_none() && !allocations.ports.contains(&(port.protocol, *number));
-        match DYNAMIC_PORTS.clone().find(free) {
+        let is_proxy_port = |number: &u32| state.proxy().is_some_and(|proxy| proxy.ports().contains(number));
+        match DYNAMIC_PORTS.clone().filter(|number| !is_proxy_port(number)).find(free) {
             Some(number) => {
                 allocations.ports.insert((port.protocol, number));
                 port.published_port = number;

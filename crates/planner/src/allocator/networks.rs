@@ -4,7 +4,7 @@
 //! hidden at once and stays stored until no task has an address on it. The allocator skips its VNI meanwhile, and its subnets while others
 //! are free. An operator may request both explicitly.
 
-use super::addresses::has_ingress_ports;
+use super::addresses::needs_ingress;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};
@@ -111,7 +111,7 @@ fn allocate_overlay(state: &State, checked: &CheckedNetwork) -> Result<(Vec<Subn
 pub fn remove_network(state: &State, network: &Network, now: Timestamp) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
     let id = network.id;
     if network.spec.ingress {
-        if let Some(service) = state.services().find(|s| has_ingress_ports(&s.current.spec)) {
+        if let Some(service) = state.services().find(|s| needs_ingress(&s.current.spec)) {
             return Err(NetworkInUse::Ingress(service.id));
         }
     } else {

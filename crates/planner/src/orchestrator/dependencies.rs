@@ -3,7 +3,7 @@
 //! As in Docker, only a service's current spec protects an object from removal. An operator who rotates a secret usually removes the old
 //! one at once, so the previous spec may be unusable for a rollback.
 
-use crate::allocator::addresses::has_ingress_ports;
+use crate::allocator::addresses::needs_ingress;
 use swarm_state::State;
 use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 
@@ -26,7 +26,7 @@ pub(crate) fn missing_dependencies(state: &State, spec: &ServiceSpec) -> Vec<Str
         let name = state.network(id).map_or_else(|| id.to_string(), |network| network.spec.name.clone());
         missing.push(format!("network {name}"));
     }
-    if has_ingress_ports(spec) && state.ingress().is_none() {
+    if needs_ingress(spec) && state.ingress().is_none() {
         missing.push("an ingress network".to_owned());
     }
     missing

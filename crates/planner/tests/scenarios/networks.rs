@@ -344,3 +344,21 @@ fn a_node_local_network_needs_its_driver_on_the_node() {
     assert_eq!(world.state.tasks().next().expect("a task").status.err, "no suitable node (missing plugin on 1 node)");
     assert_eq!(in_use(&world, id), 0);
 }
+
+#[test]
+fn a_route_replaces_only_the_tasks_without_a_network() {
+    let mut world = World::with_nodes(1);
+    let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
+    let ingress = named(&mut world, "ingress", 8, "10.0.0.0/24", "10.0.0.1");
+    let mut stored = Network::clone(world.state.network(ingress).expect("a network"));
+    stored.spec.ingress = true;
+    world.commit(Actor::Operator, vec![Change::update(Object::Network(Arc::new(stored)))]);
+    let mut world = world.service("bare", 1).service_with("attached", 1, on(blue)).settled();
+    for (service, is_replaced) in [("attached", false), ("bare", true)] {
+        let before = world.newest(&format!("{service}.1")).id;
+        world.update(service, |spec| drop(spec.labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into())));
+        world.settle();
+        assert_eq!(world.newest(&format!("{service}.1")).id != before, is_replaced);
+        assert_eq!(in_use(&world, ingress), usize::from(is_replaced));
+    }
+}

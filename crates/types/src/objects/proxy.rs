@@ -32,6 +32,14 @@ pub struct ProxySpec {
     pub acme: AcmeSpec,
 }
 
+impl ProxySpec {
+    /// Returns both ports in the type of published ports.
+    #[must_use]
+    pub fn ports(&self) -> [u32; 2] {
+        [self.http_port.into(), self.https_port.into()]
+    }
+}
+
 impl Default for ProxySpec {
     fn default() -> Self {
         Self {
