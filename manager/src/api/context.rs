@@ -48,7 +48,7 @@ pub struct Context {
     pub(super) store: Store,
     pub(super) forward: Arc<dyn Forwarder>,
     pub(super) node_id: NodeId,
-    /// Serializes writes of services with fixed published ports. Each depends on all services, so concurrent ones would always conflict.
+    /// Serializes writes of services with fixed published ports or routes, and of the proxy's settings. Each depends on all services.
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.
     pub(super) networks_lock: Arc<Mutex<()>>,

@@ -127,6 +127,10 @@ pub enum ApiError {
     ExplicitIngress(String),
     #[error("service needs ingress network, but no ingress network is present")]
     NoIngress,
+    #[error("{}", .0.join("; "))]
+    Routes(Vec<String>),
+    #[error("the proxy needs port {port}, which service '{service}' publishes; remove that port or choose other ports for the proxy")]
+    ProxyPort { port: u32, service: String },
     #[error(transparent)]
     Payload(#[from] InvalidPayload),
     #[error(transparent)]
@@ -250,9 +254,9 @@ impl ApiError {
             Self::Invalid(_) | Self::Label(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => {
                 WireFormat::Rpc(InvalidArgument)
             }
-            Self::Swarm(InvalidSwarmSpec::CertExpiry | InvalidSwarmSpec::Heartbeat | InvalidSwarmSpec::JoinTimeout) => {
-                WireFormat::Rpc(InvalidArgument)
-            }
+            Self::Swarm(
+                InvalidSwarmSpec::CertExpiry | InvalidSwarmSpec::Heartbeat | InvalidSwarmSpec::JoinTimeout | InvalidSwarmSpec::Proxy(_),
+            ) => WireFormat::Rpc(InvalidArgument),
             Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
             Self::Network(error) => match error {
                 InvalidNetwork::Predefined(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
@@ -269,7 +273,7 @@ impl ApiError {
                 CreateNetworkError::Overlap | CreateNetworkError::VniTaken { .. } => WireFormat::Rpc(InvalidArgument),
                 CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => WireFormat::Rpc(FailedPrecondition),
             },
-            Self::ExplicitIngress(_) => WireFormat::Rpc(InvalidArgument),
+            Self::ExplicitIngress(_) | Self::Routes(_) | Self::ProxyPort { .. } => WireFormat::Rpc(InvalidArgument),
             Self::NetworkInUse(_) | Self::NoIngress | Self::Unavailable(_) => WireFormat::Rpc(FailedPrecondition),
             Self::Rename | Self::ModeChange => WireFormat::Rpc(Unimplemented),
             Self::NoPreviousSpec(_)

@@ -1,6 +1,6 @@
 //! Completes and validates the cluster spec.
 
-use crate::{Nanos, SwarmSpec};
+use crate::{Nanos, ProxySpec, SwarmSpec};
 
 /// The only valid name of a cluster spec.
 const NAME: &str = "default";
@@ -25,6 +25,8 @@ pub enum InvalidSwarmSpec {
     Heartbeat,
     #[error("join timeout cannot be a negative duration")]
     JoinTimeout,
+    #[error("invalid settings of the proxy: {0}")]
+    Proxy(&'static str),
 }
 
 /// Fills every unset field with its default. The cluster stores and shows this form.
@@ -64,5 +66,31 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     if spec.dispatcher.join_timeout.is_some_and(|timeout| timeout < 0) {
         return Err(InvalidSwarmSpec::JoinTimeout);
     }
-    Ok(())
+    spec.proxy.as_deref().map_or(Ok(()), check_proxy)
+}
+
+/// Checks all settings of the proxy except its constraints.
+pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
+    let acme = &proxy.acme;
+    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,".contains(&byte));
+    let is_email = acme.email.split_once('@').is_some_and(|(user, domain)| is_word(user) && is_word(domain));
+    let rules = [
+        (!proxy.ports().contains(&0) && proxy.http_port != proxy.https_port, "it needs two different ports from 1 to 65535"),
+        // The proxy could bind the port while the manager restarts.
+        (!proxy.ports().contains(&2377), "port 2377 belongs to the managers"),
+        (proxy.max_connections > 0 && proxy.max_connections_per_client > 0, "a limit of connections must be at least 1"),
+        (
+            !proxy.proxy_protocol || !proxy.trusted_proxies.is_empty(),
+            "the PROXY protocol needs the trusted addresses of the load balancers",
+        ),
+        (acme.email.is_empty() || is_email, "the ACME email must be one address such as ops@example.com"),
+        (
+            acme.directory.is_empty() || acme.directory.strip_prefix("https://").is_some_and(is_word),
+            "the ACME directory must be an https:// URL",
+        ),
+        (acme.ca_cert.is_empty() || acme.ca_cert.contains("-----BEGIN CERTIFICATE-----"), "the ACME CA certificate must be in PEM"),
+        // Every client and every proxy can read the settings.
+        (!acme.ca_cert.contains("PRIVATE KEY"), "the ACME CA certificate must not include a private key"),
+    ];
+    rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Proxy(rule)))
 }

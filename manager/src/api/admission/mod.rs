@@ -6,6 +6,7 @@
 pub(super) mod network;
 pub(super) mod node;
 pub(super) mod payload;
+pub(super) mod proxy;
 mod random_names;
 pub(super) mod service;
 mod service_spec;

@@ -1,6 +1,6 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, payload, random_names, service_spec};
+use super::{StatefulSteps, StatelessSteps, payload, proxy, random_names, service_spec};
 use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, status::ApiResult};
 use std::sync::Arc;
 use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
@@ -46,7 +46,7 @@ impl StatefulSteps for CreateService {
     type Output = ServiceId;
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        has_fixed_ports(&self.spec).then_some(&context.ports_lock)
+        depends_on_all_services(context, &self.spec).then_some(&context.ports_lock)
     }
 
     fn resolve(&self, state: &State, _: &str) -> ApiResult<ServiceSpec> {
@@ -60,6 +60,7 @@ impl StatefulSteps for CreateService {
     }
 
     fn check(&self, _: &Context, state: &State, spec: &ServiceSpec) -> ApiResult<Vec<Guard>> {
+        proxy::check_service(state, spec, None)?;
         check_labels(spec, None)?;
         check_dependencies(state, spec, None)
     }
@@ -123,7 +124,7 @@ impl StatefulSteps for UpdateService {
     type Output = ServiceId;
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        self.spec.as_ref().is_none_or(has_fixed_ports).then_some(&context.ports_lock)
+        self.spec.as_ref().is_none_or(|spec| depends_on_all_services(context, spec)).then_some(&context.ports_lock)
     }
 
     fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved> {
@@ -136,6 +137,7 @@ impl StatefulSteps for UpdateService {
     }
 
     fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
+        proxy::check_service(state, spec, Some(service))?;
         check_labels(spec, Some(service))?;
         check_dependencies(state, spec, Some(service))
     }
@@ -213,7 +215,7 @@ fn check_ports(state: &State, spec: &ServiceSpec, existing: Option<&Service>) ->
 pub(in crate::api) fn required_networks<'a>(state: &'a State, spec: &ServiceSpec) -> ApiResult<Vec<&'a Arc<Network>>> {
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
-    if spec.endpoint_spec.as_ref().is_some_and(|e| e.ports.iter().any(|p| p.publish_mode == swarm_types::PublishMode::Ingress)) {
+    if swarm_planner::needs_ingress(spec) {
         needed.push(state.ingress().ok_or(ApiError::NoIngress)?);
     }
     Ok(needed)
@@ -244,6 +246,10 @@ fn unused_name(state: &State) -> String {
 
 fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
     spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
+    has_fixed_ports(spec) || swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {

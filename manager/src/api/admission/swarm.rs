@@ -1,6 +1,6 @@
 //! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
 
-use super::{StatefulSteps, StatelessSteps};
+use super::{StatefulSteps, StatelessSteps, proxy};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, linearizable_state, require_cluster},
@@ -15,6 +15,7 @@ use swarm_types::{
     Swarm, SwarmSpec, Version,
     validate::{check_swarm, complete_swarm},
 };
+use tokio::sync::Mutex;
 
 pub(in crate::api) struct UpdateSwarm {
     spec: SwarmSpec,
@@ -67,14 +68,21 @@ impl StatefulSteps for UpdateSwarm {
         Ok(())
     }
 
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        self.spec.proxy.is_some().then_some(&context.ports_lock)
+    }
+
     fn resolve(&self, state: &State, _: &str) -> ApiResult<Cluster> {
         Ok(Cluster::clone(require_cluster(state)?))
     }
 
-    fn check(&self, _: &Context, _: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
+    fn check(&self, _: &Context, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
         // A cluster that an earlier release stored has no `spec_version`.
         let oldest = if cluster.spec_version == Version::default() { cluster.api.version } else { cluster.spec_version };
-        if (oldest..=cluster.api.version).contains(&self.version) { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
+        if !(oldest..=cluster.api.version).contains(&self.version) {
+            return Err(ApiError::OutOfSequence);
+        }
+        self.spec.proxy.as_deref().map_or(Ok(Vec::new()), |settings| proxy::check_settings(state, settings))
     }
 
     fn plan(&self, _: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
@@ -87,6 +95,7 @@ impl StatefulSteps for UpdateSwarm {
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
+        spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         cluster.api.spec = spec;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = crate::now();

@@ -5,6 +5,7 @@ use crate::api::{
     Context,
     admission::{
         admit,
+        proxy::route_warnings,
         service::{CreateService, UpdateService, mode_name},
     },
     commit::{WritePlan, commit, require_cluster},
@@ -88,5 +89,6 @@ fn warnings(context: &Context, request: &ApiRequest, id: ServiceId) -> Vec<Strin
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
     warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
+    warnings.extend(state.service(id).iter().flat_map(|service| route_warnings(&state, service)));
     warnings
 }

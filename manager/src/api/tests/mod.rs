@@ -10,6 +10,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod payloads;
+mod proxy_admission;
 mod services;
 mod swarm;
 mod tasks;
