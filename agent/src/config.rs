@@ -16,6 +16,7 @@ const DEFAULT_CLUSTER_HOST: &str = "unix:///run/swarm/cluster.sock";
 const DEFAULT_DOCKER_HOST: &str = "unix:///var/run/docker.sock";
 const DEFAULT_PLUGIN_DIR: &str = "/run/docker/plugins";
 const MANAGER_BINARY: &str = "swarm-manager";
+const PROXY_BINARY: &str = "swarm-proxy";
 /// dockerd's API ports.
 const PORT_PLAIN: u16 = 2375;
 const PORT_TLS: u16 = 2376;
@@ -229,6 +230,8 @@ pub struct Config {
     pub generic_resources: Vec<GenericResource>,
     /// A bare name is looked up in `PATH`.
     pub manager_bin: PathBuf,
+    /// Always beside the agent's own binary.
+    pub proxy_bin: PathBuf,
     /// The systemd unit that runs the manager. `None`: the agent runs the manager itself.
     pub manager_unit: Option<String>,
     pub runtime_dir: PathBuf,
@@ -357,6 +360,7 @@ impl Settings {
             labels: self.label.iter().map(|label| parse_label(label)).collect::<Result<_, _>>()?,
             generic_resources: self.node_generic_resource.iter().map(|text| parse_resource(text)).collect::<Result<_, _>>()?,
             manager_bin: self.manager_bin.unwrap_or_else(|| find_manager(environment.exe.as_deref())),
+            proxy_bin: environment.exe.clone().unwrap_or_default().with_file_name(PROXY_BINARY),
             manager_unit: self.manager_unit,
             runtime_dir: environment.runtime_dir.clone().unwrap_or_else(|| DEFAULT_RUNTIME_DIR.into()),
             default_advertise_addr: self.default_advertise_addr.unwrap_or_default(),

@@ -11,7 +11,7 @@ use crate::{
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
 
-/// Stops the manager, and removes the task containers, their secrets, the cluster networks and the driver's socket. Standalone containers
+/// Stops the manager and the proxy, and removes the task containers, their secrets, the cluster networks and the driver's socket. Standalone containers
 /// lose their cluster networks and keep running. The state directory keeps the membership, so a later agent resumes it.
 ///
 /// Continues after a failure. Fails at once if an agent runs.

@@ -208,7 +208,8 @@ fn prepare_containers(
         executor.with_images(images).with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
-    let (networks, network_loops) = Networks::new(&paths.state_dir, &config.plugin_dir, config.encrypted_port, engine_networks)?;
+    let (networks, network_loops) =
+        Networks::new(&paths.state_dir, &config.plugin_dir, &config.proxy_bin, config.encrypted_port, engine_networks)?;
     executor.watch_networks(networks.status());
     let driver_socket = inherited.take(network_loops.driver_socket());
     inherited.remove_unused();

@@ -115,7 +115,8 @@ impl MemberChecks {
         let former = self.host.check_former_tasks(Some(self.node_id));
         let (host, former, managers, data_path) =
             tokio::join!(self.host.check(), former, self.managers.check_ports(self.node_id), data_path);
-        [host, Vec::from_iter(former), self.managers.check_session(), self.check_networks(), managers, data_path].concat()
+        [host, Vec::from_iter(former), self.managers.check_session(), self.check_networks(), self.check_proxy(), managers, data_path]
+            .concat()
     }
 
     /// Returns the errors of the host, and all problems of its paths.
@@ -134,6 +135,21 @@ impl MemberChecks {
         let errors = status.errors.iter().map(|error| Finding::error("networks", error, ADVICE));
         let findings: Vec<_> = errors.chain(status.warnings.iter().map(|warning| Finding::warning("networks", warning, ADVICE))).collect();
         if findings.is_empty() { vec![Finding::ok("networks", "the agent has configured all networks")] } else { findings }
+    }
+
+    fn check_proxy(&self) -> Vec<Finding> {
+        const ADVICE: &str = "Remove the cause, and the agent retries by itself. See proxy.log in its state directory";
+        let status = self.networks.proxy.status_rx.borrow();
+        match &status.problems[..] {
+            _ if status.is_desired != Some(true) => Vec::new(),
+            [] if status.is_serving => vec![Finding::ok("proxy", "the proxy serves the current routes")],
+            [] => vec![Finding::warning(
+                "proxy",
+                "the proxy lacks the current routes",
+                "Run the check again when this node reaches a manager",
+            )],
+            problems => problems.iter().map(|problem| Finding::error("proxy", problem, ADVICE)).collect(),
+        }
     }
 
     /// Also returns the addresses of the nodes that replied.
@@ -194,17 +210,20 @@ impl NetworkInspector for MemberChecks {
 
     fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
         let mut status = self.networks.status();
+        let mut proxy_rx = self.networks.proxy.status_rx.clone();
         let mut failed_paths = self.failed_paths.subscribe();
         Box::pin(async move {
             loop {
                 let mut problems = self.path_problems();
                 problems.extend(status.borrow_and_update().problems().cloned());
+                problems.extend_from_slice(&proxy_rx.borrow_and_update().problems);
                 if problems != reported {
                     return problems;
                 }
-                // Both are cancel-safe.
+                // All are cancel-safe.
                 tokio::select! {
                     Ok(()) = status.changed() => {}
+                    Ok(()) = proxy_rx.changed() => {}
                     _ = failed_paths.changed() => {}
                 }
             }

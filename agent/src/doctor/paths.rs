@@ -1,6 +1,6 @@
 //! Lists the paths of this node, and turns the results of their probes into findings. Does no I/O.
 
-use crate::network::vxlan_port;
+use crate::network::{transit_peers, vxlan_port};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -80,7 +80,8 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
     for transport in Transport::ALL {
         let has_ingress = transport.tables(view).any(|table| table.network.ingress);
         let endpoints = transport.tables(view).filter(|_| !has_ingress).flat_map(|table| table.endpoints.values());
-        let sharing: BTreeSet<_> = endpoints.map(|endpoint| endpoint.node).collect();
+        let sharing: BTreeSet<_> =
+            endpoints.map(|endpoint| endpoint.node).chain(transit_peers(node, view, transport == Transport::Wireguard)).collect();
         let peers = view.nodes.values().filter(|peer| peer.vtep != own.vtep && peer.vtep.is_ipv4() == own.vtep.is_ipv4());
         paths.extend(peers.filter_map(|peer| {
             let local = transport.endpoint(view, own)?;

@@ -155,7 +155,7 @@ mod tests {
         let id = |n: u8| NodeId::from_random([n; 16]);
         let node = |n: u8| {
             let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_820 + u16::from(n) });
-            (id(n), DataPathNode { node: id(n), index: n.into(), vtep: [192, 0, 2, n].into(), tunnel })
+            (id(n), DataPathNode { node: id(n), runs_proxy: false, index: n.into(), vtep: [192, 0, 2, n].into(), tunnel })
         };
         let view = NetworkView { nodes: std::sync::Arc::new([node(1), node(2)].into()), ..NetworkView::default() };
         let replies = |(from, to, port, reply_port): (u8, u8, u16, u16)| {

@@ -68,8 +68,15 @@ impl Metrics {
         out.add_histogram("image_pull_seconds", "The duration of successful image pulls", &self.pulls.durations);
         out.add_counter("image_pull_failures", "Image pulls that failed or stalled", self.pulls.failures.get());
         self.add_network_metrics(&mut out);
+        let proxy_metrics = self.read_proxy_metrics(&mut out);
         out.add_counter("metrics_read_errors", "Sources of metrics that the agent could not read", self.read_errors.get());
-        out.encode()
+        proxy_metrics + &out.encode()
+    }
+
+    fn read_proxy_metrics(&self, out: &mut Exposition) -> String {
+        let Some(lines) = tokio::runtime::Handle::current().block_on(self.networks.proxy.read_metrics()) else { return String::new() };
+        out.add_gauge("proxy_up", "Whether the proxy of this node responds", u64::from(lines.is_ok()));
+        lines.inspect_err(|error| self.report_read_error("the metrics of the proxy", error)).unwrap_or_default()
     }
 
     fn add_network_metrics(&self, out: &mut Exposition) {

@@ -25,7 +25,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{Comparison, Dataplane, KernelWatch, Report};
+use swarm_dataplane::{Comparison, Dataplane, KernelWatch, Report, transit_id};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId};
 use tokio::{
@@ -108,6 +108,8 @@ pub(super) struct DataplaneLoop {
     requests: mpsc::Receiver<Request>,
     status: watch::Sender<NetworkStatus>,
     applied_generation: watch::Sender<Generation>,
+    /// The input of the last pass, whatever its result. It changes after `applied_generation`.
+    pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
     /// The links that were created and not removed, oldest first. The driver's state also has those whose requests are still queued.
@@ -140,6 +142,7 @@ impl DataplaneLoop {
             requests,
             status,
             applied_generation,
+            reconciled_tx: watch::Sender::default(),
             dns,
             tunnel,
             links: Vec::new(),
@@ -218,6 +221,7 @@ impl DataplaneLoop {
         self.dns.publish(&self.config);
         self.applied_generation.send_replace(member.generation);
         self.status.send_modify(|status| status.generation = member.generation);
+        self.reconciled_tx.send_replace(NetworkConfig::Member(member));
         true
     }
 
@@ -247,11 +251,12 @@ impl DataplaneLoop {
         self.has_repaired = false;
         // A task that is out of service leaves DNS first, then the load balancers. Only then is the generation confirmed.
         self.dns.publish(&self.config);
-        let succeeded = match config {
+        let succeeded = match config.clone() {
             NetworkConfig::Unknown => true,
             NetworkConfig::NoCluster => self.clear().await,
             NetworkConfig::Member(member) => self.ensure(member, scope).await,
         };
+        self.reconciled_tx.send_replace(config);
         self.last_pass_at = Instant::now();
         let delay = self.next_delay(succeeded);
         self.last_pass_at + if self.has_repaired { RECONCILE_INTERVAL_MIN } else { delay }
@@ -292,7 +297,7 @@ impl DataplaneLoop {
         let result = self.blocking(move |dataplane| {
             let result = pass(dataplane, scope, &dns, &tunnel, &member);
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
-            if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str)) {
+            if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str).chain([false, true].map(transit_id))) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
             }
             result
@@ -421,7 +426,10 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Compares by pointer, because the unchanged parts of a view keep their allocation.
 fn is_same(a: &NetworkView, b: &NetworkView) -> bool {
     let tables = |view: &NetworkView| view.tables.values().map(Arc::as_ptr).collect::<Vec<_>>();
-    tables(a) == tables(b) && Arc::ptr_eq(&a.nodes, &b.nodes) && a.data_path_port == b.data_path_port
+    tables(a) == tables(b)
+        && Arc::ptr_eq(&a.nodes, &b.nodes)
+        && a.data_path_port == b.data_path_port
+        && a.proxy.tasks.ptr_eq(&b.proxy.tasks)
 }
 
 #[derive(Debug, Clone)]

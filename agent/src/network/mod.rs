@@ -3,6 +3,7 @@
 //! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
 //! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
 //! - `dns` builds the DNS tables, and redirects the queries of containers that were connected later.
+//! - `proxy` runs the reverse proxy.
 //! - `driver` is dockerd's network driver and connects containers.
 //! - `attachments` reports standalone containers to the managers.
 //! - `container_recovery` restarts the standalone containers that dockerd gave up on.
@@ -27,6 +28,7 @@ mod link_repair;
 mod options;
 mod plan;
 mod port_connections;
+mod proxy;
 mod reservations;
 mod resolver;
 mod routes;
@@ -46,7 +48,7 @@ pub use options::AttachRequest;
 pub(crate) use options::{
     LABEL_NODE_LOCAL, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
 };
-pub(crate) use plan::vxlan_port;
+pub(crate) use plan::{transit_peers, vxlan_port};
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
@@ -56,6 +58,7 @@ use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
 use dns::{DnsService, redirects::DnsRedirects};
 use driver::{Driver, state::DriverState};
 use engine_network_gc::{CleanupState, EngineNetworkGc};
+use proxy::{ProxyHandle, ProxyLoop};
 use reservations::Reservations;
 use std::{
     collections::BTreeMap,
@@ -90,7 +93,7 @@ pub struct Networks {
     prefix: Prefix,
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
-    applied_generation: watch::Receiver<Generation>,
+    pub(crate) proxy: ProxyHandle,
     cleanup: watch::Receiver<CleanupState>,
     tunnel: TunnelSettings,
     link: Arc<watch::Sender<ManagerLink>>,
@@ -110,6 +113,7 @@ impl std::fmt::Debug for Networks {
 /// The loops behind [`Networks`].
 pub struct NetworkLoops {
     dataplane_loop: DataplaneLoop,
+    proxy_loop: ProxyLoop,
     driver: Driver,
     attachments: Arc<Attachments>,
     redirects: Arc<DnsRedirects>,
@@ -133,7 +137,7 @@ impl NetworkLoops {
         let gc = self.gc.run();
         let names = dns::publish_changes(self.dns, self.config);
         let redirects = self.redirects.run();
-        tokio::join!(dataplane_loop, driver, gc, names, redirects, self.attachments.run(&*containers), recovery);
+        tokio::join!(dataplane_loop, self.proxy_loop.run(), driver, gc, names, redirects, self.attachments.run(&*containers), recovery);
     }
 }
 
@@ -165,6 +169,7 @@ impl Networks {
     pub fn new(
         state_dir: &Path,
         plugin_dir: &Path,
+        proxy_bin: &Path,
         tunnel_port: u16,
         engine: Arc<dyn EngineNetworks>,
     ) -> Result<(Self, NetworkLoops), NetworkError> {
@@ -185,6 +190,7 @@ impl Networks {
         let dataplane_loop =
             DataplaneLoop::new(dataplane, config_rx.clone(), requests_rx, status, applied_generation, Arc::clone(&dns), tunnel.clone())
                 .with_links(state.links());
+        let proxy_loop = ProxyLoop::new(proxy_bin, state_dir, prefix, dataplane_loop.reconciled_tx.subscribe(), applied_generation_rx);
         let state = Arc::new(Mutex::new(state));
         let (link, link_rx) = watch::channel(ManagerLink::default());
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
@@ -201,12 +207,12 @@ impl Networks {
             missing: BTreeMap::new(),
             cleanup,
         };
-        let loops = NetworkLoops { dataplane_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
+        let loops = NetworkLoops { dataplane_loop, proxy_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
         let networks = Self {
             prefix,
             config: Arc::new(config),
             status: status_rx,
-            applied_generation: applied_generation_rx,
+            proxy: loops.proxy_loop.handle(),
             cleanup: cleanup_rx,
             tunnel,
             link: Arc::new(link),
@@ -235,10 +241,10 @@ impl Networks {
         Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port })
     }
 
-    /// The newest generation that DNS and the load balancers reflect. Errors keep it from advancing; warnings do not.
+    /// The newest generation that DNS, the load balancers and the proxy reflect. Errors keep it from advancing; warnings do not.
     #[must_use]
     pub fn applied_generation(&self) -> watch::Receiver<Generation> {
-        self.applied_generation.clone()
+        self.proxy.applied_rx.clone()
     }
 
     #[must_use]
@@ -260,6 +266,7 @@ impl Networks {
         let cleared = async {
             let kernel = status.wait_for(|status| status.is_clear).await.is_ok();
             kernel
+                && self.proxy.status_rx.clone().wait_for(|status| status.is_desired == Some(false)).await.is_ok()
                 && cleanup
                     .wait_for(|cleanup| *cleanup != CleanupState::Pending)
                     .await

@@ -1,11 +1,17 @@
 //! Translates the managers' [`NetworkView`] into the desired kernel state of this node. Does no I/O.
 
+mod transit;
+
+pub(crate) use transit::transit_peers;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
-use swarm_dataplane::{DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TunnelConfig, TunnelPeer};
-use swarm_protocol::{DataPathNode, NetworkTable, NetworkView, NodeNetwork};
+use swarm_dataplane::{
+    DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TransitRole, TunnelConfig, TunnelPeer,
+};
+use swarm_protocol::{DataPathNode, NetworkTable, NetworkView};
 use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortProtocol, ServiceId};
 
 /// The default UDP port of VXLAN.
@@ -21,8 +27,8 @@ const MTU_MIN: u32 = 68;
 /// The kernel disables IPv6 on devices with a smaller MTU.
 const MTU_MIN_IPV6: u32 = 1280;
 
-// The mesh VNI must not collide with the VNI of a network.
-const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_types::VXLAN_ID_MAX);
+// The reserved VNIs must not collide with the VNI of a network.
+const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_dataplane::TRANSIT_VNI && swarm_dataplane::TRANSIT_VNI > swarm_types::VXLAN_ID_MAX);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PlanError {
@@ -59,7 +65,7 @@ pub(crate) fn vxlan_port(view: &NetworkView) -> u16 {
 }
 
 pub(super) fn needs_tunnel(view: &NetworkView) -> bool {
-    view.tables.values().any(|table| table.network.encrypted)
+    view.tables.values().any(|table| table.network.encrypted) || view.proxy.tasks.values().any(|task| task.is_encrypted)
 }
 
 /// Plans the kernel state of `node`. `underlay_mtu` is the MTU towards the other nodes.
@@ -76,7 +82,7 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
     let mut mesh = None;
     for (id, table) in &view.tables {
         let backends = backends(table, &unreachable_nodes);
-        match network(node, view, table, &backends, vxlan_mtu(&table.network, underlay_mtu, vtep)) {
+        match network(node, view, table, &backends, vxlan_mtu(table.network.encrypted, table.network.mtu.unwrap_or(underlay_mtu), vtep)) {
             Ok(network) => {
                 if table.network.ingress {
                     let keeps_clients = table.network.options.get(OPTION_PRESERVE_CLIENT_IP).is_none_or(|value| value != "false");
@@ -96,7 +102,12 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
         Ok(end) => (Some(tunnel_config(node, view, underlay_mtu, end)), None),
         Err(reason) => (None, Some(reason)),
     };
-    let desired = DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel };
+    let mut desired = DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel };
+    for is_encrypted in [false, true] {
+        if let Some(transit) = transit::plan_transit(node, view, is_encrypted, vxlan_mtu(is_encrypted, underlay_mtu, vtep)) {
+            desired.add_transit(transit);
+        }
+    }
     let unreachable_warning = (!unreachable.is_empty()).then(|| describe_unreachable(vtep, &unreachable));
     Ok(Plan { desired, refused, key_error, unreachable_warning })
 }
@@ -110,22 +121,23 @@ fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     format!("cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
 }
 
-fn vxlan_mtu(spec: &NodeNetwork, underlay_mtu: u32, vtep: IpAddr) -> u32 {
+fn vxlan_mtu(is_encrypted: bool, underlay_mtu: u32, vtep: IpAddr) -> u32 {
     // Addresses inside the tunnel are IPv4. The tunnel's own overhead always assumes IPv6.
-    let overhead = match (spec.encrypted, vtep) {
+    let overhead = match (is_encrypted, vtep) {
         (true, _) => VXLAN_BYTES + TUNNEL_BYTES,
         (false, IpAddr::V4(_)) => VXLAN_BYTES,
         (false, IpAddr::V6(_)) => VXLAN_BYTES + IPV6_BYTES,
     };
-    spec.mtu.unwrap_or(underlay_mtu).saturating_sub(overhead).max(MTU_MIN)
+    underlay_mtu.saturating_sub(overhead).max(MTU_MIN)
 }
 
-/// Only nodes that share an encrypted network with this node become WireGuard peers.
+/// Only nodes that share an encrypted network or an encrypted route with this node become WireGuard peers.
 fn tunnel_config(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: LocalTunnel) -> TunnelConfig {
     let encrypted = || view.tables.values().filter(|table| table.network.encrypted);
     // Every node forwards published ports over the ingress network, whether or not it runs a task there.
     let needs_all_nodes = encrypted().any(|table| table.network.ingress);
-    let sharing: BTreeSet<NodeId> = encrypted().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)).collect();
+    let mut sharing = transit_peers(node, view, true);
+    sharing.extend(encrypted().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)));
     let others = view.nodes.values().filter(|peer| peer.node != node && (needs_all_nodes || sharing.contains(&peer.node)));
     let peers = others.filter_map(|peer| {
         let end = peer.tunnel?;
@@ -155,7 +167,7 @@ fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Ba
         for address in endpoint.addresses.iter().copied() {
             if endpoint.node == node {
                 local.insert(address);
-            } else if let Some(index) = view.nodes.get(&endpoint.node).and_then(index) {
+            } else if let Some(index) = view.nodes.get(&endpoint.node).and_then(index).filter(|_| !endpoint.is_proxy_only) {
                 remote.insert(address, index);
             }
         }
@@ -173,6 +185,7 @@ fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Ba
         local,
         remote,
         services: vips.map(|(vip, service)| (vip, same_family(vip, service))).collect(),
+        transit: TransitRole::None,
     })
 }
 

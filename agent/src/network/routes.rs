@@ -70,6 +70,7 @@ mod tests {
             mtu: 1450,
             encrypted: false,
             local: BTreeSet::new(),
+            transit: Default::default(),
             remote: BTreeMap::new(),
             services: BTreeMap::new(),
         }

@@ -1,4 +1,4 @@
-//! Rotates the manager's log file, and reads its last line to explain an exit.
+//! Rotates the log file of the manager or the proxy, and reads its last line to explain an exit.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -12,28 +12,32 @@ const BYTES_MAX: u64 = 16 << 20;
 const TAIL_BYTES: u64 = 16 << 10;
 
 #[derive(Debug)]
-pub(super) struct LogFile {
+pub(crate) struct LogFile {
     path: PathBuf,
     /// The offset at which the current run's output starts.
     begin: u64,
 }
 
 impl LogFile {
-    pub(super) fn new(path: &Path) -> Self {
+    pub(crate) fn new(path: &Path) -> Self {
         let begin = fs::metadata(path).map_or(0, |meta| meta.size());
         Self { path: path.to_owned(), begin }
     }
 
-    /// Opens the file for a new run of the manager.
-    pub(super) fn open(&mut self) -> io::Result<File> {
+    pub(crate) fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Opens the file for a new run of the process.
+    pub(crate) fn open(&mut self) -> io::Result<File> {
         self.rotate_if_large();
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
         self.begin = file.metadata()?.size();
         Ok(file)
     }
 
-    /// Copies the file and truncates it. The manager appends, so it continues at offset zero. Lines written between the two steps are lost.
-    pub(super) fn rotate_if_large(&mut self) {
+    /// Copies the file and truncates it. The process appends, so it continues at offset zero. Lines written between the two steps are lost.
+    pub(crate) fn rotate_if_large(&mut self) {
         if fs::metadata(&self.path).map_or(0, |meta| meta.size()) <= BYTES_MAX {
             return;
         }
@@ -42,13 +46,13 @@ impl LogFile {
         match moved {
             Ok(()) => self.begin = 0,
             Err(error) => {
-                tracing::warn!(%error, path = %self.path.display(), "could not rotate the manager's log")
+                tracing::warn!(%error, path = %self.path.display(), "could not rotate a log file")
             }
         }
     }
 
     /// Ignores the output of earlier runs.
-    pub(super) fn last_line(&self) -> Option<String> {
+    pub(crate) fn last_line(&self) -> Option<String> {
         let mut file = File::open(&self.path).ok()?;
         let end = file.metadata().ok()?.size();
         let begin = self.begin.max(end.saturating_sub(TAIL_BYTES)).min(end);
@@ -57,7 +61,7 @@ impl LogFile {
         file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
         let text = String::from_utf8_lossy(&bytes);
         let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
-        Some(line.trim_start_matches("swarm-manager: ").to_owned())
+        Some(line.trim_start_matches("swarm-manager: ").trim_start_matches("swarm-proxy: ").to_owned())
     }
 }
 

@@ -8,6 +8,8 @@ mod process;
 mod replacement;
 mod unit;
 
+pub(crate) use log_file::LogFile;
+pub(crate) use process::ProcessIdentity;
 pub use unit::Unit;
 
 use crate::{
@@ -17,7 +19,6 @@ use crate::{
     watch_ext::send_if_changed,
 };
 use http::Method;
-use log_file::LogFile;
 use process::ManagerProcess;
 use replacement::Replacement;
 use std::{path::PathBuf, time::Duration};

@@ -32,7 +32,7 @@ const WHOLE_FILE: libc::flock = libc::flock { l_type: libc::F_WRLCK as _, l_when
 
 /// Identifies a process even if its id is reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ProcessIdentity {
+pub(crate) struct ProcessIdentity {
     pid: i32,
     /// In clock ticks since boot.
     start_time: u64,
@@ -40,22 +40,22 @@ struct ProcessIdentity {
 
 impl ProcessIdentity {
     /// Returns `None` if the process does not exist or is a zombie.
-    fn of(pid: i32) -> Option<Self> {
+    pub(crate) fn of(pid: i32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (state, start_time) = read_stat(&stat)?;
         (!matches!(state, "Z" | "X")).then_some(Self { pid, start_time })
     }
 
-    fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         Self::of(self.pid) == Some(*self)
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         if !self.is_alive() {
             return;
         }
         if let Err(errno) = kill(Pid::from_raw(self.pid), signal) {
-            tracing::debug!(pid = self.pid, %errno, "the manager could not be signalled");
+            tracing::debug!(pid = self.pid, %errno, "a process could not be signalled");
         }
     }
 }

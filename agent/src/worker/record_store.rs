@@ -19,6 +19,7 @@ use std::{
 use swarm_files::ignore_not_found;
 use swarm_protocol::{
     AgentView, AssignedTask, Generation, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, SharedSpec,
+    proxy::{ProxyConfig, RoutedTask},
 };
 use swarm_types::{NetworkId, NodeId, SpecId, TaskId};
 
@@ -81,6 +82,7 @@ const RECORD: &str = "record/";
 const NETWORK: &str = "network/";
 const ENDPOINT: &str = "endpoint/";
 const SERVICE: &str = "service/";
+const ROUTED_TASK: &str = "routed-task/";
 const DATA_PATH_NODES: &str = "data-path-nodes";
 const DATA_PATH_PORT: &str = "data-path-port";
 
@@ -212,16 +214,9 @@ impl Disk {
         if let Some(task) = view.tasks.values().find(|task| !view.specs.contains_key(&task.spec)) {
             return Err(LoadError::Corrupt(format!("the template of task {} is missing", task.id)));
         }
-        let mut records = BTreeMap::new();
-        for entry in self.db.scan_prefix(RECORD) {
-            let (key, value) = entry?;
-            let id = std::str::from_utf8(&key[RECORD.len()..]).ok().and_then(|id| id.parse().ok());
-            let id: TaskId = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
-            let mut record: TaskRecord = decode(&value)?;
-            // Earlier versions stored errors of any length, which the managers reject.
-            record.status.truncate_texts();
-            records.insert(id, record);
-        }
+        let mut records = self.by_task::<TaskRecord>(RECORD)?;
+        // Earlier versions stored errors of any length, which the managers reject.
+        records.values_mut().for_each(|record| record.status.truncate_texts());
         Ok(StoredState { view, records, node: self.value(NODE)? })
     }
 
@@ -241,7 +236,17 @@ impl Disk {
             tables: tables.into_iter().map(|(id, table)| (id, Arc::new(table))).collect(),
             nodes: self.value(DATA_PATH_NODES)?.unwrap_or_default(),
             data_path_port: self.value(DATA_PATH_PORT)?.unwrap_or_default(),
+            proxy: ProxyConfig { tasks: self.by_task::<Arc<RoutedTask>>(ROUTED_TASK)?.into(), ..ProxyConfig::default() },
         })
+    }
+
+    fn by_task<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<TaskId, T>, LoadError> {
+        let read = |entry: sled::Result<(sled::IVec, sled::IVec)>| {
+            let (key, value) = entry?;
+            let id = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|id| id.parse().ok());
+            Ok((id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?, decode(&value)?))
+        };
+        self.db.scan_prefix(prefix).map(read).collect()
     }
 
     fn value<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, LoadError> {
@@ -275,6 +280,8 @@ fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) 
         let services = |table: Option<&Arc<NetworkTable>>| table.map(|table| table.services.clone()).unwrap_or_default();
         save_map(batch, &services(before), &services(after), |service| format!("{SERVICE}{id}/{service}"))?;
     }
+    // The data plane needs the tasks after a restart. The routes and certificates have secrets, and stay in memory.
+    save_map(batch, &old.proxy.tasks, &new.proxy.tasks, |task| format!("{ROUTED_TASK}{task}"))?;
     if !Arc::ptr_eq(&old.nodes, &new.nodes) {
         batch.insert(DATA_PATH_NODES, encode(&new.nodes)?);
     }

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use crate::desired::{DesiredState, Family, Mesh, Network};
+use crate::desired::{DesiredState, Family, Mesh, Network, TransitRole};
 use crate::devices::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
 use crate::devices::netns::Netns;
 use crate::devices::routes::{Devices, ensure_entries};
 use crate::devices::vxlan::Device;
 use crate::error::{Error, chain};
-use crate::mesh;
-use crate::names::{Prefix, TUNNEL, VXLAN};
+use crate::names::{Prefix, TRANSIT_LINK, TUNNEL, VXLAN};
 use crate::netfilter::isolation::Isolation;
 use crate::netfilter::load_balancer::{mesh_table, network_table};
 use crate::netfilter::table_loader::{LoadedTable, load};
@@ -23,6 +22,7 @@ use crate::{
     devices::{desired_entries, veth},
     netfilter::{conntrack, firewall, nft},
 };
+use crate::{mesh, transit};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PassScope {
@@ -151,7 +151,10 @@ impl Dataplane {
         let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
         self.ensure_tunnel(desired, &mut report);
         report.end_step("encrypted networks", is_tunnel_unchanged);
-        for (id, network) in &desired.networks {
+        // The routes of a transit network need the links that the other networks create.
+        let mut networks = Vec::from_iter(&desired.networks);
+        networks.sort_by_key(|(_, network)| matches!(network.transit, TransitRole::Transit(_)));
+        for (id, network) in networks {
             // Encrypted networks are never skipped, because recreating the tunnel removes their VXLAN devices.
             if scope == PassScope::Incremental && self.is_unchanged(desired, id) && !network.encrypted {
                 continue;
@@ -328,7 +331,7 @@ impl Dataplane {
         let device = Device::of_network(desired, network);
         let needs_device = namespace.enter(|| {
             if network.has_ipv6() { ensure_dual_stack_settings(report) } else { ensure_settings(SETTINGS, report) }?;
-            Kernel::with_connection(async |kernel| prepare(kernel, &device, report).await)
+            Kernel::with_connection(async |kernel| prepare(kernel, network, &device, report).await)
         })?;
         if needs_device {
             match self.add_vxlan(&device, network, &namespace, report) {
@@ -337,6 +340,9 @@ impl Dataplane {
                 Err(error) if error.is_conflict() => report.warnings.push(chain(&format!("network {id}"), &error)),
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
+        }
+        if network.transit == TransitRole::Target {
+            transit::ensure_link(self.prefix, network, &namespace, report)?;
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         // A new namespace or device needs its uplink configured again.
@@ -568,13 +574,17 @@ fn ensure_dual_stack_settings(report: &mut Report) -> Result<(), Error> {
 }
 
 /// Reconciles the existing devices of a network. Returns whether the caller must create the VXLAN device, from another namespace.
-async fn prepare(kernel: &Kernel, vxlan: &Device, report: &mut Report) -> Result<bool, Error> {
+async fn prepare(kernel: &Kernel, network: &Network, vxlan: &Device, report: &mut Report) -> Result<bool, Error> {
     let links = kernel.links().await?;
     if let Some(link) = links.get("lo") {
         kernel.ensure_up("lo", link, report).await?;
     }
     for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
         veth::ensure_link_settings(name, report)?;
+    }
+    if let Some(link) = links.get(TRANSIT_LINK).filter(|_| network.transit != TransitRole::Target) {
+        kernel.delete_link(link.index).await?;
+        report.record_removal(format_args!("device {TRANSIT_LINK}"));
     }
     vxlan.prepare(kernel, links.get(VXLAN), report).await
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
 
@@ -65,6 +65,27 @@ pub struct Network {
     pub remote: BTreeMap<IpAddr, u16>,
     /// Maps each VIP to its backends in the same address family.
     pub services: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
+    /// Set by [`DesiredState::add_transit`].
+    pub transit: TransitRole,
+}
+
+/// The part that a network has in the paths of the reverse proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum TransitRole {
+    #[default]
+    None,
+    /// The network has routed tasks on this node.
+    Target,
+    /// The network is a transit network, and leads to these tasks on this node.
+    Transit(BTreeMap<Ipv4Addr, TransitTarget>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransitTarget {
+    /// The VNI of the task's network.
+    pub(crate) vni: u32,
+    pub(crate) gateway: IpAddr,
+    pub(crate) ports: BTreeSet<u16>,
 }
 
 impl Network {

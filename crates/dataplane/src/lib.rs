@@ -4,8 +4,8 @@
 //! nodes and backends. Each network has one namespace per node, which routes between the tasks' veth links and a VXLAN device and
 //! load-balances the VIPs. IPv6 is disabled in the namespace of an IPv4-only network.
 //!
-//! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the encrypted networks and [`dns`] the
-//! service discovery.
+//! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the encrypted networks, `transit` the paths
+//! of the reverse proxy and [`dns`] the service discovery.
 //!
 //! Invariants:
 //! - Applying the same state twice changes nothing. External changes are repaired and reported.
@@ -29,12 +29,15 @@ mod private_key;
 mod probe;
 mod program;
 mod report;
+mod transit;
 mod tunnel;
 mod watch;
 
 pub use compare::{Comparison, EntryDiff};
 pub use dataplane::Dataplane;
-pub use desired::{DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TunnelConfig, TunnelPeer};
+pub use desired::{
+    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TransitRole, TransitTarget, TunnelConfig, TunnelPeer,
+};
 pub use devices::netns::Netns;
 pub use devices::reply_routes::ensure_reply_routes;
 pub use devices::veth::{ContainerInterface, TaskAddresses, rename_container_link};
@@ -47,5 +50,6 @@ pub use netfilter::port_counters::PortCounters;
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use report::Report;
+pub use transit::{TRANSIT_VNI, Transit, transit_id};
 pub use tunnel::{UserspaceTunnel, run_userspace_tunnel};
 pub use watch::KernelWatch;

@@ -3,15 +3,20 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::Ipv4Net;
+
 use crate::desired::Family;
 
 /// The VXLAN device of a network, in its namespace.
 pub(crate) const VXLAN: &str = "vx0";
 /// The end of the uplink in the ingress network's namespace.
 pub(crate) const UPLINK: &str = "up0";
+/// The link to the transit network, in the namespace of a network with routed tasks.
+pub(crate) const TRANSIT_LINK: &str = "proxy0";
 /// Device groups. Rules match on the group, because comparing a number is faster than comparing a name.
 pub(crate) const VXLAN_GROUP: u32 = 1;
 pub(crate) const UPLINK_GROUP: u32 = 2;
+pub(crate) const TRANSIT_GROUP: u32 = 3;
 /// Consecutive, so that one range matches both. The unusual value avoids the groups of other software on the host.
 pub(crate) const HOST_UPLINK_GROUP: u32 = 0x7377_6d01;
 pub(crate) const MESH_GROUP: u32 = HOST_UPLINK_GROUP + 1;
@@ -158,6 +163,18 @@ pub(crate) fn node_address(node: u16, family: Family) -> IpAddr {
         Family::V4 => tunnel_address(node).into(),
         Family::V6 => Ipv6Addr::from(NODES_IPV6 | u128::from(node)).into(),
     }
+}
+
+/// The addresses of the nodes on a transit network. The range follows that of [`mesh_hop`], and no host or container sees it.
+pub(crate) const TRANSIT_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 128, 0), 17);
+
+pub(crate) fn transit_address(node: u16) -> Ipv4Addr {
+    Ipv4Addr::from(u32::from(TRANSIT_RANGE.network()) | u32::from(node & 0x7fff))
+}
+
+/// Name of the link to a network, in the namespace of a transit network.
+pub(crate) fn target_link(vni: u32) -> String {
+    format!("net{vni}")
 }
 
 /// The prefix length of the addresses inside the tunnel.

@@ -3,7 +3,10 @@
 //! A node receives the table of the ingress network, and of each network that one of its tasks or containers is attached to. The first
 //! [`Assignment`](crate::Assignment) with a network contains its whole table. Later ones contain only changes.
 
-use crate::SharedNetworkDelta;
+use crate::{
+    SharedNetworkDelta,
+    proxy::{ProxyConfig, ProxyDelta},
+};
 use imbl::OrdMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -89,6 +92,9 @@ pub struct NetworkEndpoint {
     /// Host-mode ports, on the ingress network only. A dynamic port has no number until the task runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_ports: Vec<PortConfig>,
+    /// The task is on the ingress network only for the reverse proxy, so other hosts get no route to it.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_proxy_only: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +123,9 @@ pub struct DataPathNode {
     /// The WireGuard endpoint for encrypted networks. Peers accept only its key for this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<TunnelEndpoint>,
+    /// Whether the node should run the reverse proxy.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub runs_proxy: bool,
 }
 
 /// Changes to the networks of a node. Lists without `_removed` contain new and modified objects.
@@ -143,6 +152,8 @@ pub struct NetworkDelta {
     /// The UDP port of VXLAN. Zero leaves it unchanged.
     #[serde(skip_serializing_if = "swarm_types::is_default")]
     pub data_path_port: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<Box<ProxyDelta>>,
     /// Changes that many nodes receive. They apply in order, after all other fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<SharedNetworkDelta>,
@@ -185,6 +196,9 @@ pub struct NetworkView {
     pub nodes: Arc<BTreeMap<NodeId, DataPathNode>>,
     /// The UDP port of VXLAN. Zero stands for 4789.
     pub data_path_port: u32,
+    /// A node without a proxy has only its own tasks here. The agent stores nothing but the tasks on disk.
+    #[serde(skip)]
+    pub proxy: ProxyConfig,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -197,6 +211,11 @@ pub struct ChangedNetworks {
 }
 
 impl NetworkView {
+    #[must_use]
+    pub fn runs_proxy(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.runs_proxy)
+    }
+
     /// Finds a network by id, name or unique id prefix, in this order. Ignores removed networks.
     #[must_use]
     pub fn find_table(&self, reference: &str) -> Option<&NetworkTable> {
@@ -231,6 +250,9 @@ impl NetworkView {
     }
 
     fn apply_part(&mut self, delta: NetworkDelta) {
+        if let Some(proxy) = delta.proxy {
+            self.proxy.apply(*proxy);
+        }
         if delta.data_path_port != 0 {
             self.data_path_port = delta.data_path_port;
         }

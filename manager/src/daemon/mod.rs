@@ -32,6 +32,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use certificates::reload_certificates;
+use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use identity::Identity;
 use join::{become_member, exit_as_removed, until_removed};
@@ -184,6 +185,9 @@ async fn start(
                 loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
+                let dispatcher = dispatcher.clone();
+                let wait_for_proxies = move |index| dispatcher.clone().wait_for_proxies(index).boxed();
+                loops.spawn("route certificates", crate::proxy::certificate_loop::run(store.clone(), Arc::new(wait_for_proxies)));
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await

@@ -126,6 +126,14 @@ impl Dispatcher {
         let _ = tokio::time::timeout(draining::DRAIN_TIMEOUT, draining::wait_for_local_drain(&self.shared, removal)).await;
     }
 
+    /// Waits until the proxies of all connected nodes serve the state at this log index, for a few seconds at most.
+    pub async fn wait_for_proxies(self, index: u64) {
+        let change = EndpointsRemoved { networks: [*networks::proxy_table::PROXY_NETWORK].into(), index };
+        if !draining::wait_until_applied(&self.shared, change).await {
+            tracing::warn!(index, "not every proxy has confirmed a change in time");
+        }
+    }
+
     /// Resolves the name or id of an attachable network.
     pub async fn find_network(&self, request: &FindNetworkRequest) -> FindNetworkResponse {
         leader::attachments::find(&self.shared.store, request).await

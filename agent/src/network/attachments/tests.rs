@@ -38,6 +38,7 @@ impl FakeManagers {
             name: container.clone(),
             aliases: vec![],
             task_aliases: vec![],
+            is_proxy_only: false,
             in_service: true,
             host_ports: vec![],
         };

@@ -30,6 +30,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
         name: format!("web.{n}.x"),
         aliases: vec!["www".into()],
         task_aliases: vec![],
+        is_proxy_only: false,
         in_service: n < count,
         host_ports: vec![],
     };

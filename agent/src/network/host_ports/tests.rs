@@ -47,6 +47,7 @@ fn add_task(mesh: &mut NetworkTable, address: Ipv4Addr, host_ports: Vec<PortConf
         name: address.to_string(),
         aliases: vec![],
         task_aliases: vec![],
+        is_proxy_only: false,
         in_service: true,
         host_ports,
     };

@@ -27,6 +27,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
         name: format!("web.{n}.x"),
         aliases: vec![],
         task_aliases: vec![],
+        is_proxy_only: false,
         in_service,
         host_ports: vec![],
     };
@@ -72,9 +73,10 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
     edit(&mut table);
     let peer = |n: u8| {
         let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_819 + u16::from(n) });
-        DataPathNode { node: node(n), index: n.into(), vtep: address(&format!("192.0.2.{n}")), tunnel }
+        DataPathNode { node: node(n), runs_proxy: false, index: n.into(), vtep: address(&format!("192.0.2.{n}")), tunnel }
     };
     NetworkView {
+        proxy: Default::default(),
         tables: BTreeMap::from([(id, Arc::new(table))]),
         nodes: Arc::new([peer(1), peer(2)].map(|p| (p.node, p)).into()),
         data_path_port: 0,
@@ -254,8 +256,35 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
 fn a_node_that_claims_the_address_of_a_peer_does_not_displace_it() {
     let mut view = view(|_| ());
     let honest = plan(node(1), &view, 1500, end()).expect("plans").desired;
-    let copy = DataPathNode { node: node(3), index: 3, tunnel: None, vtep: view.nodes[&node(2)].vtep };
+    let copy = DataPathNode { node: node(3), runs_proxy: false, index: 3, tunnel: None, vtep: view.nodes[&node(2)].vtep };
     Arc::make_mut(&mut view.nodes).insert(node(3), copy);
     let desired = plan(node(1), &view, 1500, end()).expect("plans").desired;
     assert_eq!((&desired.nodes[&2], &desired.networks), (&honest.nodes[&2], &honest.networks));
+}
+
+#[test]
+fn a_proxy_reaches_the_task_of_an_encrypted_network_only_through_the_tunnel() {
+    let mut view = view(|table| {
+        table.network.encrypted = true;
+        table.endpoints.clear();
+    });
+    let task = swarm_protocol::proxy::RoutedTask {
+        service: ServiceId::from_random([1; 16]),
+        node: node(1),
+        network: *view.tables.keys().next().expect("a network"),
+        address: [10, 0, 1, 3].into(),
+        is_encrypted: true,
+        ports: [80].into(),
+        readiness: swarm_protocol::proxy::Readiness::InService,
+    };
+    view.proxy.tasks.insert(TaskId::from_random([3; 16]), Arc::new(task));
+    let desired = |n, view: &NetworkView| plan(node(n), view, 1500, end()).expect("plans").desired;
+    let peers = |n, view: &NetworkView| Vec::from_iter(desired(n, view).tunnel.expect("a tunnel").peers.into_keys());
+    assert!(peers(1, &view).is_empty(), "a node without a proxy is no peer");
+    Arc::make_mut(&mut view.nodes).get_mut(&node(2)).expect("a node").runs_proxy = true;
+    assert_eq!(peers(1, &view), [2]);
+    view.tables.clear();
+    assert_eq!(peers(2, &view), [1]);
+    let routes = |is_encrypted| desired(2, &view).networks[swarm_dataplane::transit_id(is_encrypted)].remote.len();
+    assert_eq!([false, true].map(routes), [0, 1]);
 }

@@ -87,6 +87,7 @@ fn desired(without: bool) -> Result<DesiredState> {
         mtu: 1450,
         encrypted: false,
         local: BTreeSet::new(),
+        transit: Default::default(),
         remote: (0..SERVICES).flat_map(tasks).map(|task| (task, 2)).collect(),
         services: (0..SERVICES).map(|service| (address(1000 + service), behind(service))).collect(),
     };

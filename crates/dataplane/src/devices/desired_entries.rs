@@ -3,12 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::desired::{DesiredState, Family, Network};
+use ipnet::Ipv4Net;
+
+use crate::desired::{DesiredState, Family, Network, TransitRole};
 use crate::devices::fwmark_rules::{NODE_MARKS, rules_of};
 use crate::devices::kernel::Link;
 use crate::devices::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
 use crate::devices::vxlan::MESH_VNI;
-use crate::names::{UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, tunnel_address};
+use crate::names::{
+    TRANSIT_LINK, TRANSIT_RANGE, UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, target_link, transit_address,
+    tunnel_address,
+};
 
 /// Returns the entries of a network's namespace. `uplinks` has the host's uplink addresses, for the ingress network only.
 pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>, uplinks: &[IpAddr]) -> Entries {
@@ -36,6 +41,7 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
             entries.insert(Key::Route(MAIN, unspecified(Family::of(*host)), 0), Value::Via(*host, device.index));
         }
     }
+    entries.extend(over_transit_links(desired, network, links));
     // All remaining entries need the VXLAN device.
     let Some(vxlan) = links.get(VXLAN).map(|link| link.index) else { return entries };
     let families: BTreeSet<_> = network.families().collect();
@@ -61,6 +67,20 @@ pub(crate) fn in_host(desired: &DesiredState, ingress: &Network, families: &BTre
     let mut entries = to_nodes(desired, ingress, families, Some(ingress.vni));
     entries.extend(to_tasks(desired, ingress, families, mesh_device));
     entries
+}
+
+/// Returns the routes from a transit network to the local tasks, or those back to the proxies.
+fn over_transit_links(desired: &DesiredState, network: &Network, links: &BTreeMap<String, Link>) -> Entries {
+    let route = |to: Ipv4Net, hop: IpAddr, link: &str| {
+        Some((Key::Route(MAIN, to.network().into(), to.prefix_len()), Value::Via(hop, links.get(link)?.index)))
+    };
+    match &network.transit {
+        TransitRole::None => Entries::new(),
+        TransitRole::Target => route(TRANSIT_RANGE, transit_address(desired.node).into(), TRANSIT_LINK).into_iter().collect(),
+        TransitRole::Transit(tasks) => {
+            tasks.iter().filter_map(|(task, target)| route((*task).into(), target.gateway, &target_link(target.vni))).collect()
+        }
+    }
 }
 
 /// Returns the neighbour and FDB entries for the other nodes. `vni` overrides the local device's VNI.
@@ -114,6 +134,7 @@ mod tests {
             mtu: 1450,
             encrypted: false,
             local: BTreeSet::from([IpAddr::V4(new), IpAddr::V6(ipv6)]),
+            transit: Default::default(),
             remote: BTreeMap::from([(IpAddr::V4(old), 2)]),
             services: BTreeMap::new(),
         };

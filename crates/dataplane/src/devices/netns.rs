@@ -43,6 +43,12 @@ impl Netns {
         Self::find(&prefix.namespace(network))
     }
 
+    /// Returns the file with which another process enters the namespace of a network.
+    #[must_use]
+    pub fn path_of_network(prefix: crate::Prefix, network: &str) -> PathBuf {
+        Path::new(NETNS_DIR).join(prefix.namespace(network))
+    }
+
     /// Opens or creates a named namespace. The flag is true if it was created.
     pub fn ensure(name: &str) -> Result<(Self, bool), Error> {
         if let Some(found) = Self::find(name)? {

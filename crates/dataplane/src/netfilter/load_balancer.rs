@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort};
+use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort, TransitRole, TransitTarget};
 use crate::devices::fwmark_rules::NODE_MARKS;
-use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks};
+use crate::names::{
+    HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks,
+};
 use crate::netfilter::firewall::FILTERED_MARK;
 use crate::netfilter::nf_tables::{LoadBalancer, Transaction};
 use crate::netlink::octets;
@@ -181,6 +183,9 @@ impl Table {
 
 /// Builds the table of a network's namespace for one address family.
 pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingress: bool, family: Family) -> Table {
+    if let TransitRole::Transit(tasks) = &network.transit {
+        return transit_table(tasks);
+    }
     let of_family = |address: &&IpAddr| Family::of(**address) == family;
     let entries = network.services.iter().filter(|(vip, backends)| of_family(vip) && !backends.is_empty());
     let entries =
@@ -197,7 +202,15 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     // Connections from the host to a VIP have the uplink's source address, to which other nodes have no route.
     let own = (node_address(desired.node, family), uplinks(family));
     let own = is_ingress.then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
-    block(&mut base, "chain post", &std::iter::once(post).chain(hairpin).chain(own).collect::<Vec<_>>());
+    let mut post: Vec<_> = std::iter::once(post).chain(hairpin).chain(own).collect();
+    if network.transit == TransitRole::Target && family == Family::V4 {
+        // Before Linux 5.5 this hook does not know the input device, so the rule matches the source range.
+        post.extend(network.subnets(family).map(|to| format!("ip saddr {TRANSIT_RANGE} ip daddr {} snat to {}", to.range, to.gateway)));
+        let forged = format!("iifgroup != {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} drop");
+        let replies_only = format!("oifgroup {TRANSIT_GROUP} ct state != {{ established, related }} drop");
+        block(&mut base, "chain proxied", &["type filter hook forward priority filter; policy accept;".into(), forged, replies_only]);
+    }
+    block(&mut base, "chain post", &post);
     if is_ingress {
         reply_steering(&mut base, desired, network, family);
         // Unrelated services share this network, so a task opens connections only through the host. Its link has the group 0.
@@ -206,6 +219,26 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     }
     let hairpin = network.local.iter().filter(of_family).copied().collect();
     Table { kind: TableKind::Network, entries: entries.collect(), hairpin, ..Table::of_chains(family, TABLE.into(), base) }
+}
+
+/// Builds the table of a transit network. It is stateless, so the namespace tracks no connections.
+fn transit_table(tasks: &BTreeMap<Ipv4Addr, TransitTarget>) -> Table {
+    let ports: Vec<_> = tasks.iter().flat_map(|(task, target)| target.ports.iter().map(move |port| format!("{task} . {port}"))).collect();
+    let mut base = String::new();
+    block(&mut base, "set routed", &with_elements("type ipv4_addr . inet_service", &ports));
+    let relayed = [
+        "type filter hook forward priority filter; policy drop;".into(),
+        format!("iifgroup {VXLAN_GROUP} oifgroup {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} accept"),
+        format!("iifgroup {TRANSIT_GROUP} ip daddr {TRANSIT_RANGE} accept"),
+    ];
+    block(&mut base, "chain relayed", &relayed);
+    let to_tasks = [
+        "type filter hook postrouting priority filter; policy drop;".into(),
+        format!("oifgroup != {TRANSIT_GROUP} accept"),
+        "ip daddr . tcp dport @routed accept".into(),
+    ];
+    block(&mut base, "chain to_tasks", &to_tasks);
+    Table::of_chains(Family::V4, TABLE.into(), base)
 }
 
 /// Sends replies back to the node that received the connection, because only that node can reverse the DNAT. The source MAC of the first

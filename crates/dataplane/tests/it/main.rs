@@ -9,4 +9,5 @@ mod isolation;
 mod overlay;
 mod protocols;
 mod testbed;
+mod transit;
 mod watch;

@@ -73,11 +73,15 @@ impl PendingDrains {
 /// Returns `tasks` once all nodes have confirmed the removal, or after [`DRAIN_TIMEOUT`].
 pub(crate) async fn drain(shared: Arc<DispatcherState>, removal: EndpointsRemoved, tasks: Vec<TaskId>) -> Vec<TaskId> {
     let networks = removal.networks.clone();
-    let everywhere = shared.drains.wait_for_all_nodes(&shared, removal);
-    if tokio::time::timeout(DRAIN_TIMEOUT, everywhere).await.is_err() {
+    if !wait_until_applied(&shared, removal).await {
         tracing::warn!(?tasks, ?networks, "tasks are stopped before every node confirmed that they left the load balancing");
     }
     tasks
+}
+
+/// Returns whether all nodes have confirmed the change within [`DRAIN_TIMEOUT`].
+pub(crate) async fn wait_until_applied(shared: &Arc<DispatcherState>, change: EndpointsRemoved) -> bool {
+    tokio::time::timeout(DRAIN_TIMEOUT, shared.drains.wait_for_all_nodes(shared, change)).await.is_ok()
 }
 
 /// Waits until the nodes with a session on this manager have confirmed the removal, or the manager stops.

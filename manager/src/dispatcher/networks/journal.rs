@@ -4,10 +4,16 @@
 //! sessions, so the cost of a change does not depend on the size of the network. The journal also records which entry last affected each
 //! node. A session scans its node's tasks only after such an entry.
 
-use super::ChangedRows;
+use super::{
+    ChangedRows,
+    proxy_table::{PROXY_NETWORK, ProxyTable},
+};
 use crate::{dispatcher::networks, store::Committed};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use swarm_protocol::{NetworkDelta, SharedNetworkDelta};
+use swarm_protocol::{
+    NetworkDelta, SharedNetworkDelta,
+    proxy::{ProxyConfig, ProxyDelta},
+};
 use swarm_state::{IdMap, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, TaskState};
 
@@ -36,19 +42,23 @@ pub(crate) struct EntryEffect {
     pub(crate) nodes: Option<Vec<NodeId>>,
     pub(crate) networks: BTreeSet<NetworkId>,
     entry: Entry,
+    /// `None` if the table is unchanged.
+    proxy: Option<ProxyTable>,
 }
 
 impl EntryEffect {
     /// `committed` must not be a snapshot. The caller starts a new journal for that.
-    pub(crate) fn of(committed: &Committed) -> Self {
+    pub(crate) fn of(committed: &Committed, proxy: &ProxyTable) -> Self {
         let rows = ChangedRows::of(committed);
         let changes = rows.count();
-        let networks = rows.network_ids();
+        let mut networks = rows.network_ids();
         let state = &committed.state;
+        let proxy = proxy.after(state, &committed.events);
+        networks.extend(proxy.is_some().then_some(*PROXY_NETWORK));
         let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
         let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
         let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
-        Self { nodes: affected_nodes(committed), networks, entry }
+        Self { nodes: affected_nodes(committed), networks, entry, proxy }
     }
 
     /// Whether a node's data path address changed.
@@ -111,6 +121,8 @@ pub(crate) struct Journal {
     until: u64,
     /// The state at `until`.
     state: State,
+    /// The table at `until`.
+    pub(crate) proxy: ProxyTable,
     entries: VecDeque<Entry>,
     /// The number of changes in `entries`.
     changes: usize,
@@ -132,6 +144,8 @@ pub(crate) struct NetworkCursor {
     data_paths: u64,
     /// The log index up to which the journal was processed.
     pub(crate) until: u64,
+    /// The part of the [`ProxyTable`] that the node has.
+    pub(crate) proxy: ProxyConfig,
 }
 
 /// The network changes that a session has to send.
@@ -149,15 +163,19 @@ pub(crate) struct NetworkUpdate {
 impl Journal {
     pub(crate) fn new(state: State) -> Self {
         let applied = state.applied();
-        Self { since: applied, until: applied, all_nodes: applied, state, ..Self::default() }
+        let proxy = ProxyTable::default().after(&state, &[]).unwrap_or_default();
+        Self { since: applied, until: applied, all_nodes: applied, state, proxy, ..Self::default() }
     }
 
     /// Adds a committed entry. `state` is the state after that entry.
-    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, .. }: EntryEffect) {
+    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, .. }: EntryEffect) {
         let index = entry.index;
         // After a reset of the journal, older entries may still arrive.
         if index > self.until {
             (self.until, self.state) = (index, state.clone());
+            if let Some(proxy) = proxy {
+                self.proxy = proxy;
+            }
         }
         match nodes {
             None => {
@@ -206,7 +224,7 @@ impl Journal {
     pub(crate) fn network_update(&mut self, state: &State, node: NodeId, cursor: Option<&NetworkCursor>) -> NetworkUpdate {
         let affected_at = self.affected_at(node);
         let has_same_networks =
-            |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| state.network(*id).is_some());
+            |cursor: &&NetworkCursor| affected_at <= cursor.until && cursor.networks.keys().all(|id| networks::has_network(state, *id));
         let same = cursor.filter(has_same_networks);
         let needed = same.map_or_else(|| networks::needed_networks(state, node), |cursor| cursor.networks.keys().copied().collect());
         // A cursor that is older than the journal needs a complete update. So does a node's first network, because a node without networks
@@ -239,6 +257,8 @@ impl Journal {
         for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
             *index = self.until.max(*index);
         }
+        let sent = std::mem::replace(&mut cursor.proxy, self.proxy.config_of(state, node));
+        delta.proxy = Some(cursor.proxy.changes_since(&sent)).filter(|changes| *changes != ProxyDelta::default()).map(Box::new);
         cursor.until = self.until;
         NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
     }

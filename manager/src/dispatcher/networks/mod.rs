@@ -2,9 +2,11 @@
 
 pub(super) mod draining;
 pub(super) mod journal;
+pub(super) mod proxy_table;
 mod task_aliases;
 
 use crate::store::Committed;
+use proxy_table::PROXY_NETWORK;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -12,8 +14,8 @@ use std::{
 use swarm_protocol::{DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment};
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_types::{
-    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ServiceId, SharedSpec,
-    TaskId, TaskState,
+    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ROUTE_LABEL,
+    ServiceId, SharedSpec, TaskId, TaskState,
 };
 use task_aliases::{short_id, task_aliases};
 
@@ -71,8 +73,11 @@ impl ChangedRows {
                     self.networks.insert(*id);
                 }
             }
+            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) if old.api.spec.proxy != new.api.spec.proxy => {
+                self.nodes.extend(state.nodes().map(|node| node.id()));
+            }
             (Key::Node(id), old, new) => {
-                let data_path_of = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|node| data_path(node));
+                let data_path_of = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|node| data_path(state, node));
                 if data_path_of(old) != data_path_of(new) {
                     self.nodes.insert(*id);
                 }
@@ -91,29 +96,33 @@ impl ChangedRows {
     }
 }
 
-/// The overlay networks a node needs: those of its tasks that have not ended, and the ingress network.
+/// The overlay networks a node needs: those of its tasks that have not ended, the ingress network, and [`PROXY_NETWORK`].
 pub(super) fn needed_networks(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
     let tasks = state.tasks_of_node(node).filter(|t| !t.status.state.is_terminal());
     let of_tasks = tasks.flat_map(|t| &t.attachments).filter(|a| !a.addresses.is_empty()).map(|a| a.network);
-    of_tasks.chain(state.ingress().map(|n| n.id)).filter(|id| state.network(*id).is_some()).collect()
+    of_tasks.chain(state.ingress().map(|n| n.id)).chain([*PROXY_NETWORK]).filter(|id| has_network(state, *id)).collect()
+}
+
+fn has_network(state: &State, id: NetworkId) -> bool {
+    state.network(id).is_some() || id == *PROXY_NETWORK && state.proxy().is_some()
 }
 
 /// Returns the port and the address of the node's own data path.
 pub(super) fn own_data_path(state: &State, node: NodeId) -> NetworkDelta {
-    let nodes = state.node(node).and_then(|n| data_path(n)).into_iter().collect();
+    let nodes = state.node(node).and_then(|n| data_path(state, n)).into_iter().collect();
     NetworkDelta { nodes, data_path_port: state.cluster().map_or(0, |c| c.api.data_path_port), ..NetworkDelta::default() }
 }
 
 /// Returns the data path addresses of all nodes.
 pub(super) fn all_data_paths(state: &State) -> NetworkDelta {
-    NetworkDelta { nodes: state.nodes().filter_map(|n| data_path(n)).collect(), ..NetworkDelta::default() }
+    NetworkDelta { nodes: state.nodes().filter_map(|n| data_path(state, n)).collect(), ..NetworkDelta::default() }
 }
 
 /// Returns the current data path addresses of `nodes`, or their removal.
 pub(super) fn data_paths(state: &State, nodes: &BTreeSet<NodeId>) -> NetworkDelta {
     let mut delta = NetworkDelta::default();
     for id in nodes {
-        match state.node(*id).and_then(|n| data_path(n)) {
+        match state.node(*id).and_then(|n| data_path(state, n)) {
             Some(node) => delta.nodes.push(node),
             None => delta.nodes_removed.push(*id),
         }
@@ -247,6 +256,9 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         },
         in_service: in_service(task),
         host_ports: ports.cloned().collect(),
+        is_proxy_only: is_ingress
+            && spec.service_labels.contains_key(ROUTE_LABEL)
+            && configured.iter().all(|p| p.publish_mode == PublishMode::Host),
     })
 }
 
@@ -283,7 +295,14 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 }
 
 /// Returns `None` until the node has a data path index and an address.
-fn data_path(node: &Node) -> Option<DataPathNode> {
+fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
-    (node.data_path_index != 0).then_some(DataPathNode { node: node.id(), index: node.data_path_index, vtep, tunnel: node.tunnel })
+    let runs_proxy = state.proxy().is_some_and(|proxy| crate::proxy::runs_on(proxy, node));
+    (node.data_path_index != 0).then_some(DataPathNode {
+        node: node.id(),
+        index: node.data_path_index,
+        vtep,
+        tunnel: node.tunnel,
+        runs_proxy,
+    })
 }

@@ -6,6 +6,7 @@
 use crate::dispatcher::networks::{
     self,
     journal::{Journal, NetworkCursor, NetworkUpdate},
+    proxy_table::PROXY_NETWORK,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -99,7 +100,7 @@ impl SentAssignments {
             .filter(|t| t.status.state >= TaskState::Assigned && runs_container(state, t))
             .map(|t| (t.id, assigned(state, t)))
             .collect();
-        self.withhold_shutdowns(state, &mut desired);
+        self.withhold_shutdowns(state, &update.cursor, &mut desired);
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = self.generation.filter(|_| !complete);
         let is_changed = |task: &AssignedTask| from.is_none() || self.tasks.get(&task.id) != Some(&task.desired_state);
@@ -157,7 +158,7 @@ impl SentAssignments {
 
 impl SentAssignments {
     /// Keeps the desired state `Running` for stopping tasks that may still receive new connections.
-    fn withhold_shutdowns(&mut self, state: &State, desired: &mut BTreeMap<TaskId, AssignedTask>) {
+    fn withhold_shutdowns(&mut self, state: &State, cursor: &NetworkCursor, desired: &mut BTreeMap<TaskId, AssignedTask>) {
         let mut removal = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
         for task in desired.values_mut() {
@@ -176,6 +177,7 @@ impl SentAssignments {
             task.desired_state = TaskState::Running;
             if self.withheld.insert(task.id) {
                 removal.networks.extend(task.attachments.iter().map(|a| a.network));
+                removal.networks.extend(cursor.proxy.tasks.contains_key(&task.id).then_some(*PROXY_NETWORK));
                 removal.index = removal.index.max(version);
                 tasks.push(task.id);
             }

@@ -52,7 +52,7 @@ impl World {
         assert!(applied.results[0].is_ok(), "{:?}", applied.results);
         let events: Vec<Event> = applied.events;
         let committed = crate::store::Committed { index, events, state: self.state.clone(), replaced: false };
-        self.journal.push(&self.state, EntryEffect::of(&committed));
+        self.journal.push(&self.state, EntryEffect::of(&committed, &self.journal.proxy));
     }
 
     /// Stores task `n` on node `on`, attached to one of the networks.
@@ -61,6 +61,7 @@ impl World {
             Attachment { network: network(n % NETWORKS), addresses: vec![format!("10.0.{}.{n}/24", n % NETWORKS).parse().expect("one")] };
         let mut task = swarm_fixtures::task(TaskId::from_random([n; 16]), SpecId::from_random([1; 16]), swarm_types::Timestamp::default());
         (task.node_id, task.status.state, task.attachments) = (Some(node(on)), state, [attachment].into());
+        task.service_id = self.state.service_named("routed").map(|service| service.id);
         let stored = self.state.task(task.id).map(|task| task.version);
         task.version = stored.unwrap_or_default();
         self.put(if stored.is_some() { Actor::Agent } else { Actor::Planner }, vec![Object::Task(Arc::new(task))]);
@@ -117,6 +118,41 @@ fn the_view_does_not_depend_on_how_often_a_session_polls() {
                 agent.receive(&mut world, n);
                 assert_eq!(agent.view.networks, expected_view(&world, n), "node {n} after step {step}");
             }
+        }
+    }
+}
+
+#[test]
+fn only_proxy_nodes_receive_the_routes_and_the_tasks_of_other_nodes() {
+    let at = swarm_types::Timestamp::default();
+    let mut world = World::new();
+    let mut service = swarm_fixtures::service(ServiceId::from_random([1; 16]), "routed", SpecId::from_random([1; 16]), at);
+    Arc::make_mut(&mut service.current.spec).labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into());
+    let cluster = swarm_state::Cluster::new(swarm_fixtures::swarm(swarm_types::ClusterId::from_random([1; 16]), at), String::new());
+    world.put(Actor::Operator, vec![Object::Service(Arc::new(service)), Object::Cluster(Arc::new(cluster))]);
+    let mut agents: Vec<FakeAgent> = (0..4).map(|_| FakeAgent::default()).collect();
+    for step in 0_u8..200 {
+        // The proxy moves from node to node, and is off in every fifth period.
+        let proxy_node = step / 20 % 5;
+        if step % 20 == 0 {
+            let mut cluster = swarm_state::Cluster::clone(world.state.cluster().expect("a cluster"));
+            let constraints = vec![format!("node.id=={}", node(proxy_node))];
+            cluster.api.spec.proxy = Some(Box::new(swarm_types::ProxySpec { enabled: proxy_node < 4, constraints, ..Default::default() }));
+            world.put(Actor::Operator, vec![Object::Cluster(Arc::new(cluster))]);
+        }
+        world.task(1 + step, step % 4, TaskState::Running);
+        if step % 2 == 1 {
+            world.task(1 + step / 2, step / 2 % 4, TaskState::Failed);
+        }
+        for (n, agent) in (0_u8..).zip(&mut agents).filter(|(n, _)| step % (n + 3) == 0) {
+            agent.receive(&mut world, n);
+            let proxy = &agent.view.networks.proxy;
+            let is_sent = |task: &&Arc<Task>| proxy_node == n || proxy_node < 4 && task.node_id == Some(node(n));
+            let running = world.state.tasks().filter(|task| task.status.state == TaskState::Running);
+            let expected: BTreeSet<_> = running.filter(is_sent).map(|task| task.id).collect();
+            assert!(proxy.tasks.keys().eq(&expected), "node {n} after step {step}");
+            assert_eq!(proxy.routes.is_empty(), proxy_node != n);
+            assert_eq!(*proxy, expected_view(&world, n).proxy);
         }
     }
 }
