@@ -6,6 +6,7 @@ set -eu
 
 case $1 in
 start)
+	systemd-sysusers swarm.conf
 	systemd-tmpfiles --create swarm.conf
 	systemctl daemon-reload
 	# On Debian, the operator can forbid packages to start services.

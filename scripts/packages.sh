@@ -28,15 +28,17 @@ if [ ! "$bin_dir" ]; then
 		"$tools/bin/pip" install --quiet ziglang==0.14.1 cargo-zigbuild==0.20.1
 	fi
 	triple=$(uname -m)-unknown-linux-gnu
-	cargo zigbuild --locked --profile dist --target "$triple.$glibc" --package swarm-cli --package swarm-agent --package swarm-manager
+	cargo zigbuild --locked --profile dist --target "$triple.$glibc" --package swarm-cli --package swarm-agent --package swarm-manager \
+		--package swarm-proxy
 	bin_dir=${CARGO_TARGET_DIR:-target}/$triple/dist
 fi
 
 rm -rf "$out"
-install -D -t "$root/usr/bin" "$bin_dir/swarm" "$bin_dir/swarm-agent" "$bin_dir/swarm-manager"
+install -D -t "$root/usr/bin" "$bin_dir/swarm" "$bin_dir/swarm-agent" "$bin_dir/swarm-manager" "$bin_dir/swarm-proxy"
 install -D -t "$root/usr/lib/swarm" packaging/lifecycle.sh
 install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/swarm-*
 install -D -m 644 -t "$root/usr/lib/tmpfiles.d" packaging/systemd/swarm.conf
+install -D -m 644 packaging/systemd/sysusers.conf "$root/usr/lib/sysusers.d/swarm.conf"
 install -D -m 644 -t "$root/usr/share/doc/swarm" README.md CHANGELOG.md LICENSE
 find docs -type f | while read -r file; do install -D -m 644 "$file" "$root/usr/share/doc/swarm/$file"; done
 install -D -m 644 -t "$root/etc/swarm" packaging/agent.toml

@@ -10,6 +10,7 @@ cd "$(dirname "$0")/../.."
 pid_of() { inside systemctl show --value --property MainPID "$1"; }
 manager_is() { [ "$(pid_of swarm-manager)" = "$1" ]; }
 runs_installed_manager() { is_ready && inside sh -c "[ /proc/$(pid_of swarm-manager)/exe -ef /usr/bin/swarm-manager ]"; }
+runs_installed_proxy() { inside sh -c '[ "/proc/$(pgrep --uid swarm-proxy)/exe" -ef /usr/bin/swarm-proxy ]'; }
 containers() { inside docker ps --quiet --no-trunc | sort; }
 
 start_swarm() {
@@ -19,8 +20,9 @@ start_swarm() {
 	inside sh -ec 'swarm init --advertise-addr 192.0.2.1
 		swarm network create --driver overlay --attachable --opt encrypted shared
 		echo text | swarm secret create password -
+		swarm update --proxy=on
 		swarm service create --detach --name web --no-resolve-image --network shared --secret password --publish 8080:80 \
-			--stop-grace-period 1s --init web
+			--route web.localhost --stop-grace-period 1s --init web
 		docker --host unix:///run/swarm/swarm.sock run --detach --name attached --network shared --init web' >/dev/null
 	expect "a published port responds" is_published 8080
 }
@@ -69,6 +71,7 @@ check_upgrades() {
 		[ "$(pid_of swarm-agent)" != "$agent" ] || fail "upgrade $round has not restarted the agent"
 		inside systemctl --quiet is-active swarm-agent.socket || fail "upgrade $round has stopped the socket unit"
 		expect "upgrade $round replaces the manager" runs_installed_manager
+		expect "upgrade $round replaces the proxy, which runs as its own user" runs_installed_proxy
 	done
 	[ "$(containers)" = "$before" ] || fail "the upgrades have replaced containers"
 	expect "the configuration is kept, and the metrics read systemd's cgroups" inside sh -c \
