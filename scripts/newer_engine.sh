@@ -15,27 +15,7 @@ rm -rf "$work"
 mkdir -p "$work"
 trap 'rm -rf "$work"' EXIT
 
-# Uses the same mirror as the machine.
-mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Component: main' | head -n 1)
-mkdir -p "$work/state/lists/partial" "$work/cache/archives/partial" "$work/root"
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >"$work/sources.list"
-cat >"$work/apt.conf" <<END
-Dir::State "$work/state";
-Dir::State::status "/dev/null";
-Dir::Cache "$work/cache";
-Dir::Etc::sourcelist "$work/sources.list";
-Dir::Etc::sourceparts "/dev/null";
-Acquire::Languages "none";
-Acquire::Retries "1";
-Acquire::http::Timeout "10";
-APT::Sandbox::User "root";
-END
-export APT_CONFIG="$work/apt.conf"
-apt-get -qq update
-(cd "$work" && apt-get -qq download docker.io containerd docker-compose)
-for package in "$work"/*.deb; do
-	dpkg-deb -x "$package" "$work/root"
-done
+sh "$(dirname "$0")/unpack_sid.sh" "$work" docker.io containerd docker-compose
 cd "$work/root/usr"
 # Fails if the binaries need newer libraries than the machine has.
 sbin/dockerd --version >/dev/null

@@ -40,6 +40,7 @@ hostname hostname
 git git
 age age
 jq jq
+pebble pebble
 zstd zstd
 "
 

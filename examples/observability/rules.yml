@@ -70,6 +70,14 @@ groups:
       - alert: CertificateExpiring
         expr: swarm_certificate_days_left{certificate="node"} < 14 or swarm_certificate_days_left{certificate="root"} < 90
         annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon. Run `swarm doctor`."}
+      - alert: RouteFailing
+        expr: max by (service) (swarm_route_errors) > 0
+        for: 5m
+        annotations: {summary: "A route of {{ $labels.service }} does not work. Run `swarm route ls`."}
+      - alert: RouteCertificateNotRenewed
+        expr: max by (host) (swarm_route_certificate_failures > 0 or swarm_route_certificate_days_left{source="secret"} < 14)
+        for: 1h
+        annotations: {summary: "{{ $labels.host }} needs a new certificate. Run `swarm route ls`."}
       - alert: BackupOverdue
         expr: time() - max(swarm_last_backup_timestamp_seconds) > 2 * 86400
         annotations: {summary: "The swarm has no backup of the last two days. Run `swarm backup`."}

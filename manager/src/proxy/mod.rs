@@ -18,6 +18,9 @@ mod writes;
 mod monitoring;
 mod status;
 
+#[cfg(test)]
+mod tests;
+
 pub(crate) use monitoring::{add_route_metrics, check_routes};
 pub(crate) use routes::{compile_routes, runs_on};
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};

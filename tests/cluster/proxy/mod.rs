@@ -3,8 +3,10 @@
 //! Each check starts with the proxy on, with its default settings, and with three tasks of `shop` behind [`SHOP`]. It restores that state.
 
 mod availability;
+mod certificates;
 mod client;
 mod isolation;
+mod pebble;
 mod protocols;
 mod settings;
 mod traefik;
@@ -36,6 +38,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("mistakes in labels are reported at deploy", traefik::mistakes_are_reported_at_deploy),
     ("a route restarts no task, and keeps isolation and encryption", isolation::routes_keep_networks_intact),
     ("the guide passes", guide_passes),
+    ("a secret and ACME provide certificates", certificates::secrets_and_acme_provide_certificates),
     ("no request fails during updates, a drain and a scale-down", availability::service_changes_fail_no_request),
     ("no request fails during an election or without managers", availability::control_plane_failures_fail_no_request),
     ("no request fails during an upgrade, and a killed process returns", availability::process_is_replaced),
@@ -43,7 +46,16 @@ const CHECKS: &[Check<Cluster>] = &[
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("proxy", CheckOrder::Independent, set_up, CHECKS)]
+    let mut scenarios = vec![Scenario::new("proxy", CheckOrder::Independent, set_up, CHECKS)];
+    if std::env::var_os("SWARM_NEWER_PEBBLE").is_some() {
+        scenarios.push(Scenario::new(
+            "ACME renewal",
+            CheckOrder::Sequence,
+            set_up,
+            &[("it follows ARI", certificates::renewal_follows_ari)],
+        ));
+    }
+    scenarios
 }
 
 fn set_up() -> Result<Cluster> {

@@ -185,3 +185,26 @@ async fn referenced_payloads_must_exist_and_cannot_be_removed() {
         assert_eq!(world.delete(&format!("/{kind}s/key")).await.0, StatusCode::NO_CONTENT);
     }
 }
+
+#[tokio::test]
+async fn a_certificate_secret_needs_a_chain_and_its_key() {
+    use swarm_pki::ServerCertificate;
+    let world = World::new();
+    let now = std::time::SystemTime::now();
+    let root = ServerCertificate::create_root("a", now).unwrap();
+    let leaf = ServerCertificate::issue("a.test", &root.chain, &root.key, now).unwrap();
+    let labelled = |name: &str, pem: &str| json!({"Name": name, "Labels": {"swarm.certificate": ""}, "Data": STANDARD.encode(pem)});
+    for (parts, expected) in [
+        ([leaf.chain.as_str(), ""], "has no unencrypted PEM key"),
+        ([&leaf.chain, &root.key], "does not belong to the first certificate"),
+        ([&root.chain, &root.key], "has no subject alternative name"),
+        ([&leaf.key, &leaf.chain], "\"ID\""),
+    ] {
+        let (_, body) = world.post("/secrets/create", &labelled("tls", &parts.concat())).await;
+        assert!(body.to_string().contains(expected), "{body}");
+    }
+    create(&world, "secret", "password", b"text").await;
+    let version = world.get("/secrets/password").await.1["Version"]["Index"].clone();
+    let (status, body) = world.post(&format!("/secrets/password/update?version={version}"), &labelled("password", "")).await;
+    assert!(status == StatusCode::BAD_REQUEST && body.to_string().contains("no readable PEM certificate"), "{body}");
+}

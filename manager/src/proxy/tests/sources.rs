@@ -1,0 +1,107 @@
+//! Tests which source serves a name, and what the operator reads about it.
+
+use super::*;
+use std::time::UNIX_EPOCH;
+use swarm_pki::ServerCertificate;
+use swarm_types::{CERTIFICATE_LABEL, PayloadSpec, Secret, SecretId};
+
+/// The certificate is valid for 90 days from `day` on.
+fn add_secret(world: &mut World, name: &str, host: &str, day: u32) {
+    let time = UNIX_EPOCH + START.since(Timestamp::default()) + day * DAY;
+    let root = ServerCertificate::create_root("other", time).unwrap();
+    let leaf = ServerCertificate::issue(host, &root.chain, &root.key, time).unwrap();
+    let labels = [(CERTIFICATE_LABEL.into(), String::new())].into();
+    let spec = PayloadSpec { name: name.into(), labels, data: (leaf.chain + &leaf.key).into_bytes().into(), ..PayloadSpec::default() };
+    let secret =
+        Secret { id: SecretId::from_random(rand::random()), version: Version::default(), created_at: START, updated_at: START, spec };
+    world.commit(vec![Change::create(Object::Secret(secret.into()))]);
+}
+
+fn served_names(world: &World) -> Vec<String> {
+    served_certificates(&world.state, &compile_routes(&world.state).routes, world.now).into_keys().collect()
+}
+
+#[test]
+fn internal_names_and_wildcards_never_go_to_acme() {
+    let mut world = World::with_routes("intranet,a.localhost,a.local,a.internal,a.lan,a.home.arpa,192.0.2.1,*.example.com,a.test");
+    world.run(200 * DAY, &ISSUED);
+    assert_eq!((world.attempts.len(), served_names(&world).len()), (0, 10));
+    assert_eq!(world.route("a.lan").certificates[0].expires_at, START.after(270 * DAY));
+    assert_eq!(world.describe("*.example.com"), "cluster-ca, warning: ACME cannot validate the wildcard *.example.com");
+    world.configure(|proxy| proxy.acme.directory = "https://ca.internal/directory".into());
+    world.run(MINUTE, &ISSUED);
+    assert_eq!(world.attempts, [("a.test".to_owned(), 200 * DAY)]);
+}
+
+#[test]
+fn the_valid_secret_with_the_latest_expiry_wins() {
+    let mut world = World::with_routes("shop.example.com,a.b.example.com");
+    world.configure(|proxy| proxy.acme.email.clear());
+    add_secret(&mut world, "exact", SHOP, 0);
+    add_secret(&mut world, "wild", "*.example.com", 10);
+    for (days, expected) in [
+        (1, "secret exact"),
+        (10, "secret wild"),
+        (80, "secret wild, warning: the certificate in the secret wild expires in 9 days"),
+        (10, "cluster-ca, error: the certificate in the secret wild has expired"),
+    ] {
+        world.run(days * DAY, &ISSUED);
+        assert_eq!([world.describe(SHOP), world.describe("a.b.example.com")], [expected, "cluster-ca"]);
+        assert_eq!(served_names(&world).contains(&"*.example.com".to_owned()), expected.starts_with("secret wild"));
+    }
+}
+
+#[test]
+fn a_certificate_outlives_its_route_until_it_expires() {
+    let mut world = World::with_routes(SHOP);
+    for _ in 0..2 {
+        world.run(DAY, &ISSUED);
+        assert_eq!(world.describe(SHOP), "acme");
+        world.remove("shop");
+        world.run(20 * DAY, &ISSUED);
+        assert_eq!(served_names(&world), [""]);
+        world.deploy("shop", SHOP);
+    }
+    world.remove("shop");
+    world.run(49 * DAY, &ISSUED);
+    assert_eq!((world.attempts.len(), world.state.certificate_named(SHOP)), (1, None));
+}
+
+#[test]
+fn the_certificate_of_the_previous_directory_serves_until_it_expires() {
+    let mut world = World::with_routes(SHOP);
+    world.run(DAY, &ISSUED);
+    world.configure(|proxy| proxy.acme.directory = "https://ca.internal/directory".into());
+    world.run(DAY, &Outcome::RateLimited(4 * DAY));
+    assert_eq!(world.describe(SHOP), "acme, warning: shop.example.com: refused; next attempt in 3 days");
+    world.run(89 * DAY, &wrong_dns());
+    assert!(world.describe(SHOP).starts_with("cluster-ca, error: "));
+}
+
+#[test]
+fn problems_are_reported_only_while_the_proxy_is_on_and_never_with_a_key() {
+    let mut world = World::with_routes(SHOP);
+    world.deploy("typo", "a.example.com:http");
+    world.configure(|proxy| proxy.constraints = vec!["node.hostname==h9".into()]);
+    world.run(DAY, &ISSUED);
+    assert_eq!(world.attempts, []);
+    let text = format!("{:?} {:?} {:?}", check_routes(&world.state, world.now), list_routes(&world.state, world.now), world.state);
+    for message in ["constraints [node.hostname==h9]", "service typo: ", "service shop has no healthy task", "waits for a certificate"] {
+        assert!(text.contains(message), "{message} in {text}");
+    }
+    assert!(!text.contains("PRIVATE KEY"));
+    world.configure(|proxy| proxy.enabled = false);
+    assert!(check_routes(&world.state, world.now).is_empty() && served_names(&world).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
+    for is_enabled in [false, true] {
+        let mut world = World::with_routes("wiki.internal");
+        world.configure(|proxy| proxy.enabled = is_enabled);
+        let (store, _log, _leadership_tx) = crate::store::testing::LocalLog::store(world.state.clone());
+        let running = tokio::spawn(certificate_loop::run(store.clone(), Arc::new(|_| Box::pin(async {}))));
+        assert!(tokio::time::timeout(HOUR, running).await.is_err());
+        assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
+    }
+}
