@@ -63,6 +63,10 @@ impl SecretIndex {
         self.0.keys()
     }
 
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// Includes the secrets that are not valid now. A wildcard covers one label.
     pub(super) fn covering(&self, name: &str) -> impl Iterator<Item = &SecretCertificate> + use<'_> {
         let by_wildcard = name.split_once('.').and_then(|(_, parent)| self.0.get(&format!("*.{parent}")));

@@ -89,7 +89,8 @@ fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mu
     for time in secrets.covering(&certificate.name).flat_map(|secret| [secret.starts_at, secret.expires_at]) {
         plan.is_due(time, now);
     }
-    certificate.secret = secrets.best(&certificate.name, now).map(|secret| secret.id);
+    let is_served = is_routed || secrets.has_name(&certificate.name);
+    certificate.secret = secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
     let has_acme = certificate.acme.as_ref().is_some_and(|acme| !plan.is_due(acme.keyed.expires_at, now));
     if certificate.secret.is_some() || has_acme {
         certificate.cluster_signed = None;
@@ -132,7 +133,8 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
     let mut limits = RateLimits::new(state, directory, now);
     let is_candidate = |certificate: &&Arc<Certificate>| needs_acme(proxy, names, certificate) && !running.contains(&certificate.name);
     let mut candidates: Vec<_> = state.certificates().filter(is_candidate).collect();
-    candidates.sort_by_key(|certificate| (certificate.acme.is_none(), certificate.failure.as_ref().map(|failure| failure.at)));
+    candidates
+        .sort_by_key(|certificate| (certificate.acme.is_none(), certificate.failure.as_ref().map(|failure| failure.at), &certificate.name));
     for certificate in candidates {
         let spec_version = names[&certificate.name];
         let start = schedule::next_attempt(certificate, directory, spec_version).max(limits.earliest_order(certificate).0);

@@ -52,6 +52,17 @@ fn the_valid_secret_with_the_latest_expiry_wins() {
 }
 
 #[test]
+fn a_removed_route_leaves_only_the_names_of_its_secret() {
+    let mut world = World::with_routes(SHOP);
+    add_secret(&mut world, "wild", "*.example.com", 0);
+    world.run(DAY, &ISSUED);
+    world.remove("shop");
+    world.run(DAY, &ISSUED);
+    assert_eq!(served_names(&world), ["", "*.example.com"]);
+    assert_eq!(world.attempts, []);
+}
+
+#[test]
 fn a_certificate_outlives_its_route_until_it_expires() {
     let mut world = World::with_routes(SHOP);
     for _ in 0..2 {
