@@ -54,6 +54,7 @@ impl<'a> Pebble<'a> {
         create_self_signed(cluster, "server", &format!("IP:{address}"))?;
         let mut command = cluster.testbed().outside_command("/usr/bin/python3");
         command.arg(format!("{FILES}/pebble.py")).arg(path(cluster, "")).arg(address.to_string());
+        command.arg(std::env::var_os("SWARM_NEWER_PEBBLE").unwrap_or_else(|| "pebble".into()));
         let pebble = Self { cluster, child: command.stdin(Stdio::piped()).spawn()? };
         let directory = format!("https://{address}:14000/dir");
         cluster.until("Pebble", TIMEOUT, || pebble.manage(&format!("roots/0 --output root.pem {directory}")))?;

@@ -1,4 +1,4 @@
-"""Runs Pebble behind a relay until the standard input closes. usage: pebble.py DIRECTORY ADDRESS
+"""Runs Pebble behind a relay until the standard input closes. usage: pebble.py DIRECTORY ADDRESS PROGRAM
 
 The relay holds new connections while Pebble's log contains the text of the file `hold`, and then creates the file `held`.
 A test can therefore stop an order between two requests.
@@ -46,7 +46,7 @@ async def main():
     Path("hold").touch()
     Path("config.json").write_text(json.dumps({"pebble": CONFIG}))
     await asyncio.start_server(relay, ADDRESS, 14000)
-    command = [os.environ.get("SWARM_NEWER_PEBBLE", "pebble"), "-config", "config.json"]
+    command = [sys.argv[3], "-config", "config.json"]
     with open("log", "w") as log, subprocess.Popen(command, env=os.environ | SETTINGS, stdout=log, stderr=log) as pebble:
         await asyncio.to_thread(sys.stdin.read)
         pebble.kill()
