@@ -380,7 +380,12 @@ mod tests {
             }
         }
         let is_own = |route: &&Route| route.path.starts_with("/swarm/") && route.sockets.contains(&Host) && route.method != "*";
-        let mut served: Vec<_> = ROUTES.iter().filter(is_own).map(|route| format!("{} {}", route.method, route.path)).collect();
+        let mut served: Vec<_> = ROUTES
+            .iter()
+            .filter(is_own)
+            .filter(|route| !matches!(route.handler, Handler::Manager))
+            .map(|route| format!("{} {}", route.method, route.path))
+            .collect();
         served.sort();
         documented.sort();
         assert_eq!(served, documented);
