@@ -44,12 +44,7 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
     for (reason, names) in groups.ineffective {
         report.warn(format!("these labels have no effect, because {reason}: {}", names.join(", ")));
     }
-    for (name, fields) in groups.routers {
-        match read_router(&name, Fields::new(fields, report)) {
-            Some(router) => definitions.routers.push(router),
-            None => report.warn(format!("the router {name} has no effect without the label traefik.http.routers.{name}.rule")),
-        }
-    }
+    definitions.routers = read_routers(groups.routers, report);
     for (name, fields) in groups.load_balancers {
         let load_balancer = read_load_balancer(&name, Fields::new(fields, report));
         definitions.load_balancers.insert(name, load_balancer);
@@ -59,6 +54,32 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
         definitions.middlewares.insert(name, middleware);
     }
     definitions
+}
+
+fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, report: &mut Report) -> Vec<Router<'a>> {
+    let mut routers = Vec::new();
+    let mut unattached_middlewares = None;
+    for (name, fields) in groups {
+        let fields = Fields::new(fields, report);
+        let has_middlewares = fields.has_section("middlewares");
+        match read_router(&name, fields) {
+            Some(router) => routers.push(router),
+            None if has_middlewares && unattached_middlewares.is_none() => unattached_middlewares = Some(name),
+            None => report.warn(describe_missing_rule(&name)),
+        }
+    }
+    // A typing error in the name of a router would leave the intended router without its guards.
+    if let Some(name) = unattached_middlewares {
+        match similar_word(&name, routers.iter().map(|router| router.name.as_str())) {
+            Some(similar) => report.error(format!("the router {name} has no rule; did you mean {similar}?")),
+            None => report.warn(describe_missing_rule(&name)),
+        }
+    }
+    routers
+}
+
+fn describe_missing_rule(router: &str) -> String {
+    format!("the router {router} has no effect without the label traefik.http.routers.{router}.rule")
 }
 
 #[derive(Default)]

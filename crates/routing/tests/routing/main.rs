@@ -1,0 +1,10 @@
+//! Tests the crate from labels to the route of a request. `crates/proxy/tests` compares the results with those of Traefik.
+
+#[cfg(test)]
+mod cluster;
+#[cfg(test)]
+mod labels;
+#[cfg(test)]
+mod matching;
+#[cfg(test)]
+mod references;

@@ -1,0 +1,79 @@
+//! The choice of a route for a request.
+
+use crate::cluster::{Cluster, routed, service, with_request};
+use proptest::prelude::*;
+use swarm_routing::{normalize_host, normalize_path};
+
+#[test]
+fn swarm_route_prefers_the_exact_host_and_then_the_longest_path() {
+    let routes = [("any", "*.a.test"), ("docs", "*.a.test/docs"), ("site", "w.a.test"), ("api", "w.a.test/api"), ("ip", "[::1]")];
+    let cluster = Cluster::new(&routes.map(|(name, route)| service(name, &format!("swarm.route={route}"))));
+    assert_eq!(cluster.problems(), "");
+    for (url, expected) in [
+        ("W.a.test.:443/api", "api"),
+        ("w.a.test/api/x", "api"),
+        ("w.a.test/apiary", "site"),
+        ("w.a.test/docs", "site"),
+        ("x.a.test/docs", "docs"),
+        ("x.a.test", "any"),
+        ("x.y.a.test", "404"),
+        ("a.test", "404"),
+        ("[0::1]:443", "ip"),
+    ] {
+        assert_eq!(cluster.outcome(url), expected, "{url}");
+    }
+    assert!(cluster.route("http://w.a.test").unwrap().is_redirect_twin());
+}
+
+#[test]
+fn each_spelling_of_a_guarded_path_meets_the_guard() {
+    let guarded = |name, range| {
+        service(name, &format!("swarm.route=a.test/{name}; swarm.route.middlewares={name}; m.{name}.ipallowlist.sourcerange={range}"))
+    };
+    let cluster = Cluster::new(&[service("open", "swarm.route=a.test"), guarded("one", "::1"), guarded("two", "::2")]);
+    for path in ["/%6Fne", "//one", "/x/../one", "/x/%2e%2E/one", "/one%2fx", "/%2Fone", "/one;v=1", "/one%5Cx", "/x%2F..%2Fone"] {
+        assert_eq!(cluster.outcome(&format!("a.test{path}")), "one", "{path}");
+    }
+    assert_eq!(cluster.outcome("a.test/group%2Fone;v=1"), "open");
+    assert_eq!(cluster.outcome("a.test/one/..%2Ftwo"), "404");
+}
+
+fn rule() -> impl Strategy<Value = String> {
+    let matcher = prop_oneof!["Host\\(`([ab*]\\.)?[ab]`\\)", "Path(Prefix)?\\(`/[xy]{0,2}`\\)", "HostRegexp\\(`\\^[ab]`\\)"];
+    matcher.prop_recursive(3, 8, 2, |inner| {
+        prop_oneof![
+            inner.clone().prop_map(|rule| format!("!{rule}")),
+            (inner.clone(), "&&|\\|\\|", inner).prop_map(|(left, operator, right)| format!("({left} {operator} {right})")),
+        ]
+    })
+}
+
+proptest! {
+    #[test]
+    fn the_index_finds_the_same_route_as_a_linear_scan(
+        routers in prop::collection::vec((rule(), 0..3, any::<bool>()), 1..10),
+        urls in prop::collection::vec("(http://)?([abc]\\.){0,2}[ab]/[xy]{0,2}", 12),
+    ) {
+        let specs = routers.iter().enumerate().map(|(n, (rule, priority, tls))| {
+            routed(&format!("s{n}"), rule, &format!("r.s{n}.priority={priority}; r.s{n}.tls={tls}"))
+        });
+        let cluster = Cluster::new(&specs.collect::<Vec<_>>());
+        prop_assert!(cluster.table.iter().is_sorted_by(|left, right| left.0.priority >= right.0.priority));
+        for url in urls {
+            let scanned = with_request(&url, |request| {
+                let mut routes = cluster.table.iter().map(|(_, route)| route);
+                routes.find(|route| route.is_tls() == request.is_tls && route.rule.matches(request, request.parts.uri.path()))
+            });
+            prop_assert_eq!(cluster.route(&url), scanned);
+        }
+    }
+
+    #[test]
+    fn normalizing_twice_changes_nothing(path in "/(/|\\.|%|2|e|F|%2e|%32|é){0,12}", host in "[aB.]{0,5}(:80)?") {
+        let path = normalize_path(&path);
+        prop_assert_eq!(&normalize_path(&path), &path);
+        prop_assert!(path.starts_with('/') && !path.contains("//") && !path.split('/').any(|segment| segment == ".."));
+        let host = normalize_host(&host);
+        prop_assert_eq!(&normalize_host(&host), &host);
+    }
+}
