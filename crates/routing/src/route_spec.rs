@@ -37,8 +37,10 @@ impl FromStr for RouteSpec {
             None => (text, None),
         };
         let (host, path) = location.split_at(location.find('/').unwrap_or(location.len()));
-        let is_unambiguous = host.starts_with('[') || !(host.contains(':') || host.bytes().all(|byte| byte.is_ascii_digit()));
-        let host = parse_host(host).filter(|_| is_unambiguous).ok_or_else(|| invalid("the host is not a DNS name or an IP address"))?;
+        // A bare number is probably a port, and an IPv6 address needs its brackets.
+        let is_unambiguous =
+            |name: &String| host.starts_with('[') || !(name.contains(':') || name.bytes().all(|byte| byte.is_ascii_digit()));
+        let host = parse_host(host).filter(is_unambiguous).ok_or_else(|| invalid("the host is not a DNS name or an IP address"))?;
         if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%@+=!$&".contains(&byte)) {
             return Err(invalid("the path is a plain prefix, without wildcards, spaces or a query"));
         }

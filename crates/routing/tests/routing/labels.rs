@@ -111,7 +111,8 @@ fn a_route_has_one_spelling() {
     {
         assert_eq!(text.parse::<RouteSpec>().unwrap().to_string(), canonical);
     }
-    for text in ["", "/a", "https://a.test", "a.test:80/a", "a.test:0", "a.test:", "a..test", "a.*.test", "a.test/*", "a,b", "::1", "80:80"]
+    for text in
+        ["", "/a", "https://a.test", "a.test:80/a", "a.test:0", "a.test:", "a..test", "a.*.test", "a.test/*", "a,b", "::1", "80:80", "2."]
     {
         assert!(text.parse::<RouteSpec>().is_err(), "{text}");
     }
