@@ -1,4 +1,4 @@
-//! Encodes the response to one Prometheus scrape, for the agent and the manager.
+//! Encodes the response to one Prometheus scrape, for the agent, the manager and the proxy.
 //!
 //! Each scrape builds a new [`Exposition`] from the current state. The series of a removed service or task therefore disappear with it.
 
@@ -62,6 +62,11 @@ impl Exposition {
         self.0.register(name, help, histogram.clone());
     }
 
+    /// The label sets must be distinct.
+    pub fn add_histograms(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (LabelSet, Histogram)>) {
+        self.0.register(name, help, HistogramFamily(series.into_iter().collect()));
+    }
+
     /// Returns the text in the format [`CONTENT_TYPE`].
     #[must_use]
     pub fn encode(&self) -> String {
@@ -98,6 +103,19 @@ impl<V: Value> EncodeMetric for MetricFamily<V> {
 
     fn metric_type(&self) -> MetricType {
         self.kind
+    }
+}
+
+#[derive(Debug)]
+struct HistogramFamily(Vec<(LabelSet, Histogram)>);
+
+impl EncodeMetric for HistogramFamily {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(labels, histogram)| histogram.encode(encoder.encode_family(&&*labels.0)?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
     }
 }
 

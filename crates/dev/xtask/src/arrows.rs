@@ -24,6 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
+    ("swarm-proxy", &["swarm-types", "swarm-metrics", "swarm-protocol", "swarm-routing"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),

@@ -1,0 +1,90 @@
+//! Serves one request: answers an ACME challenge, or finds the route and passes the request to a task.
+
+use crate::{
+    body::{Body, plain_page},
+    client::ClientInfo,
+    exchange::{ClientConnection, Exchange, ResponseBody},
+    headers,
+    proxy::Snapshot,
+    routes::ServedRoute,
+    upstream::Upstream,
+};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
+use hyper::body::Incoming;
+use std::{convert::Infallible, ops::ControlFlow, sync::Arc};
+use swarm_protocol::proxy::Challenge;
+use swarm_routing::{RequestHead, normalize_host};
+
+pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
+    let ClientConnection { proxy, ip, port, is_tls, .. } = *connection;
+    let is_http2 = request.version() == Version::HTTP_2;
+    let is_head = request.method() == Method::HEAD;
+    let snapshot = proxy.snapshot.load();
+    let client = ClientInfo { ip, is_tls, is_trusted: snapshot.trusts(ip), port, https_port: proxy.host.https_port };
+    let mut exchange = Exchange::begin(connection, &request, snapshot.config.spec.access_log);
+    let (mut parts, body) = request.into_parts();
+    let route = find_route(&snapshot, &exchange, &client, &mut parts);
+    // A long request must not keep an old configuration in memory.
+    drop(snapshot);
+    let is_upgrade = parts.headers.contains_key(header::UPGRADE);
+    let mut response = match route {
+        ControlFlow::Break(response) => response,
+        ControlFlow::Continue(served) => {
+            exchange.route = Some(Arc::clone(&served.metrics));
+            serve_route(&served, Request::from_parts(parts, Body::wrap(body)), &client, &proxy.upstream).await
+        }
+    };
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS && is_upgrade {
+        *exchange.connection.upgrade.lock() = Some(hyper::upgrade::on(&mut response));
+    } else if response.status().is_informational() {
+        response = plain_page(StatusCode::BAD_GATEWAY, "The service sent no valid response.");
+    } else if !is_http2 && exchange.connection.draining.is_cancelled() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    // hyper lowers the version for a client of HTTP/1.0.
+    *response.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+    exchange.record_status(response.status());
+    Ok(response.map(|body| ResponseBody { body: if is_head { Body::empty() } else { body }, exchange }))
+}
+
+/// Prepares the head for its route, or breaks with a response of the proxy itself.
+fn find_route(
+    snapshot: &Snapshot,
+    exchange: &Exchange,
+    client: &ClientInfo,
+    parts: &mut Parts,
+) -> ControlFlow<Response<Body>, Arc<ServedRoute>> {
+    if !exchange.is_within_limits {
+        return ControlFlow::Break(plain_page(StatusCode::TOO_MANY_REQUESTS, "Too many requests are in progress."));
+    }
+    let host = match headers::normalize_request(parts) {
+        Ok(host) => host,
+        Err(error) => return ControlFlow::Break(plain_page(StatusCode::BAD_REQUEST, &error.to_string())),
+    };
+    exchange.connection.forwarding.add_to(&mut parts.headers, client, &host);
+    let host = normalize_host(host.to_str().expect("a valid host is ASCII"));
+    if let Some(response) = answer_challenge(snapshot, &host, parts.uri.path()) {
+        return ControlFlow::Break(response);
+    }
+    match snapshot.routes.find(&RequestHead { is_tls: client.is_tls, host: &host, client: client.ip, parts }) {
+        Some(served) => ControlFlow::Continue(Arc::clone(served)),
+        None => ControlFlow::Break(plain_page(StatusCode::NOT_FOUND, "No route matches this request.")),
+    }
+}
+
+/// An unknown token is routed as usual, because a service may run its own ACME client.
+fn answer_challenge(snapshot: &Snapshot, host: &str, path: &str) -> Option<Response<Body>> {
+    let requested = path.strip_prefix("/.well-known/acme-challenge/")?;
+    let Challenge::Http01 { token, key_authorization } = &**snapshot.config.challenges.get(host.trim_matches(['[', ']']))? else {
+        return None;
+    };
+    (token == requested).then(|| Response::new(Bytes::from(key_authorization.clone()).into()))
+}
+
+async fn serve_route(served: &ServedRoute, request: Request<Body>, _client: &ClientInfo, upstream: &Upstream) -> Response<Body> {
+    if served.route.closed.is_some() {
+        return plain_page(StatusCode::SERVICE_UNAVAILABLE, "This route is closed.");
+    }
+    upstream.forward(&served.route, request).await
+}

@@ -1,0 +1,23 @@
+//! The reverse proxy: accepts HTTP and HTTPS on a node, and passes each request to a task of its route.
+//!
+//! `process` owns the sockets and receives the configuration. `server` runs the connections of clients, `handler` runs one request, and
+//! `upstream` chooses a task and repeats what is safe to repeat.
+//!
+//! The proxy reads no byte of a client while it is root. It never calls the agent, a manager or dockerd, and it writes no key to disk.
+
+mod access_log;
+mod admission;
+mod body;
+mod client;
+mod exchange;
+mod handler;
+mod headers;
+mod metrics;
+mod process;
+mod proxy;
+mod routes;
+mod server;
+mod tls;
+mod upstream;
+
+pub use process::{Flags, StartError, run};

@@ -1,0 +1,52 @@
+//! Holds the routes in the form that serves requests.
+
+use crate::metrics::RouteMetrics;
+use std::{collections::BTreeMap, sync::Arc};
+use swarm_routing::{RequestHead, Route, RouteTable};
+
+/// Lives while its route is unchanged.
+pub(crate) struct ServedRoute {
+    pub route: Arc<Route>,
+    pub metrics: Arc<RouteMetrics>,
+}
+
+impl ServedRoute {
+    fn new(route: &Arc<Route>, previous: Option<&Arc<Self>>) -> Self {
+        let metrics = previous.map(|previous| Arc::clone(&previous.metrics)).filter(|metrics| metrics.service == route.service_name);
+        let metrics = metrics.unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
+        Self { route: Arc::clone(route), metrics }
+    }
+}
+
+pub(crate) struct ServedRoutes {
+    by_name: BTreeMap<String, Arc<ServedRoute>>,
+    table: RouteTable<Arc<ServedRoute>>,
+    /// Describes the routes that this proxy cannot serve.
+    pub problems: Vec<String>,
+}
+
+impl Default for ServedRoutes {
+    fn default() -> Self {
+        Self { by_name: BTreeMap::new(), table: RouteTable::new([]), problems: Vec::new() }
+    }
+}
+
+impl ServedRoutes {
+    pub(crate) fn rebuild<'a>(&self, routes: impl Iterator<Item = &'a Arc<Route>>) -> Self {
+        let serve = |route: &Arc<Route>| match self.by_name.get(&route.name) {
+            Some(served) if Arc::ptr_eq(&served.route, route) || served.route == *route => Arc::clone(served),
+            previous => Arc::new(ServedRoute::new(route, previous)),
+        };
+        let by_name: BTreeMap<_, _> = routes.map(|route| (route.name.clone(), serve(route))).collect();
+        let table = RouteTable::new(by_name.values().map(|served| (Arc::clone(&served.route), Arc::clone(served))));
+        Self { by_name, table, problems: Vec::new() }
+    }
+
+    pub(crate) fn find(&self, head: &RequestHead<'_>) -> Option<&Arc<ServedRoute>> {
+        self.table.find(head)
+    }
+
+    pub(crate) fn metrics(&self) -> impl Iterator<Item = &RouteMetrics> {
+        self.by_name.values().map(|served| &*served.metrics)
+    }
+}

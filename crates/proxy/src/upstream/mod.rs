@@ -1,0 +1,288 @@
+//! Sends a request to a task, and to another one if the first fails.
+//!
+//! Invariant: a request that a task may have received is repeated only if its method is idempotent and its whole body is available.
+
+mod connection;
+mod sockets;
+mod task;
+mod task_socket;
+mod task_table;
+mod upload;
+
+pub(crate) use sockets::SocketSource;
+
+use crate::{
+    body::{Body, BoxError, FramePoll, plain_page},
+    headers,
+};
+use bytes::Bytes;
+use connection::{SendError, TaskConnection};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header, request::Parts};
+use hyper::body::{Body as HttpBody, Incoming, SizeHint};
+use std::{
+    net::SocketAddrV4,
+    pin::{Pin, pin},
+    task::Context,
+    time::{Duration, Instant},
+};
+use swarm_metrics::Counter;
+use swarm_routing::{Backend, Route, StickyCookie, UpstreamProtocol};
+use task::TaskLease;
+use task_table::{Selector, TaskTable};
+use tokio::time::{sleep, timeout};
+use upload::Upload;
+
+/// A request that crashes its task must not crash all tasks.
+const SENDS_MAX: usize = 3;
+/// A connect that takes longer is joined by one to the next task.
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
+/// One lost segment, which is repeated after a second, must not move a session to another task.
+const STICKY_HEDGE_DELAY: Duration = Duration::from_millis(1500);
+/// Bounds all connects and waits of one attempt.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// No event tells that a task has begun to listen.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+/// The next try of a task that refuses connections costs a request only one round trip.
+const AVOIDANCE_AFTER_ERROR: Duration = Duration::from_millis(500);
+const AVOIDANCE_AFTER_SILENCE: Duration = Duration::from_secs(5);
+const SILENCE_BEFORE_REPEAT: Duration = Duration::from_secs(3);
+/// A request that cannot be repeated waits longer, because the network may recover.
+const SILENCE_BEFORE_FAILURE: Duration = Duration::from_secs(15);
+
+pub(crate) struct Upstream {
+    pub tasks: TaskTable,
+    pub retries: Counter,
+    plain: SocketSource,
+    encrypted: SocketSource,
+}
+
+struct Destination<'a> {
+    backends: &'a [Backend],
+    protocol: UpstreamProtocol,
+    passes_host: bool,
+    sticky_cookie: Option<&'a StickyCookie>,
+}
+
+impl Upstream {
+    pub(crate) fn new(plain: SocketSource, encrypted: SocketSource) -> Self {
+        Self { tasks: TaskTable::default(), retries: Counter::default(), plain, encrypted }
+    }
+
+    /// Returns the response of a task of the route, or an error page.
+    pub(crate) fn forward(&self, route: &Route, request: Request<Body>) -> impl Future<Output = Response<Body>> {
+        let sticky_cookie = route.sticky_cookie.as_ref();
+        self.send(
+            Destination { backends: &route.backends, protocol: route.protocol, passes_host: route.passes_host, sticky_cookie },
+            request,
+        )
+    }
+
+    /// Like [`Self::forward`], for a request of the proxy itself. The request has a path as its target, and a `Host` header.
+    pub(crate) async fn send_to(&self, backend: Backend, request: Request<Body>) -> Response<Body> {
+        self.send(Destination { backends: &[backend], protocol: UpstreamProtocol::Http, passes_host: true, sticky_cookie: None }, request)
+            .await
+    }
+
+    async fn send(&self, destination: Destination<'_>, request: Request<Body>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let is_grpc = headers::is_grpc(&head.headers);
+        let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c) && !head.headers.contains_key(header::UPGRADE);
+        let is_idempotent = head.method.is_idempotent();
+        let silence_max = if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };
+        let upload = Upload::new(body, is_grpc);
+        let cookie = destination.sticky_cookie.and_then(|cookie| headers::find_cookie(&head.headers, &cookie.name));
+        let mut selector = Selector { backends: destination.backends, cookie, failed: Vec::new() };
+        for attempt in 0..SENDS_MAX {
+            let Some(body) = upload.begin_attempt() else { break };
+            if attempt > 0 {
+                self.retries.inc();
+            }
+            let (lease, mut connection) = match self.connect(&selector, is_http2).await {
+                Ok(connected) => connected,
+                Err(status) => return error_page(status),
+            };
+            let Ok(request) = build_request(&head, body, lease.address, destination.passes_host, is_http2) else {
+                return error_page(StatusCode::BAD_REQUEST);
+            };
+            let error = match connection.send(request, silence_max).await {
+                Ok(response) => {
+                    let new_cookie = destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
+                    return adapt_response(response, lease, connection, new_cookie);
+                }
+                Err(error) => error,
+            };
+            if let Some(status) = upload.client_error() {
+                return error_page(status);
+            }
+            lease.log_failure(&error);
+            lease.task.close_connections_idle_for(Duration::ZERO);
+            let is_silent = matches!(error, SendError::Silent);
+            if is_silent {
+                lease.task.avoid(AVOIDANCE_AFTER_SILENCE);
+            }
+            // One closed connection does not end a session.
+            if is_silent || attempt > 0 || !selector.sticks_to(&lease.task) {
+                selector.failed.push(lease.task.id);
+            }
+            match error {
+                SendError::Unsent => {}
+                SendError::Closed(_) | SendError::Silent | SendError::Probe(_) if is_idempotent => {}
+                _ => break,
+            }
+        }
+        error_page(StatusCode::BAD_GATEWAY)
+    }
+
+    async fn connect(&self, selector: &Selector<'_>, is_http2: bool) -> Result<(TaskLease, TaskConnection), StatusCode> {
+        let now = Instant::now();
+        let mut first = self.tasks.choose(selector, &[], now);
+        if let Some(connection) = first.as_ref().and_then(|lease| lease.take_pooled(is_http2, now))
+            && let Some(lease) = first.take()
+        {
+            return Ok((lease, connection));
+        }
+        // The box keeps the future of a request small.
+        Box::pin(timeout(SEARCH_TIMEOUT, self.search(selector, first, is_http2))).await.unwrap_or(Err(StatusCode::GATEWAY_TIMEOUT))
+    }
+
+    /// Connects to one task after the other until one accepts. Starts again while a task is about to serve.
+    async fn search(
+        &self,
+        selector: &Selector<'_>,
+        mut first: Option<TaskLease>,
+        is_http2: bool,
+    ) -> Result<(TaskLease, TaskConnection), StatusCode> {
+        let mut tried = Vec::new();
+        let mut connects = FuturesUnordered::new();
+        // Read before the connects, because another request may find the task listening after this one was refused.
+        let mut was_expected = self.tasks.expects_task(selector.backends, Instant::now());
+        loop {
+            let changed = self.tasks.changed.notified();
+            let mut delay = HEDGE_DELAY;
+            if let Some(lease) = first.take().or_else(|| self.tasks.choose(selector, &tried, Instant::now())) {
+                if selector.sticks_to(&lease.task) {
+                    delay = STICKY_HEDGE_DELAY;
+                }
+                self.retries.inc_by(u64::from(!tried.is_empty()));
+                tried.push(lease.address);
+                connects.push(self.open(lease, is_http2));
+            }
+            if !connects.is_empty() {
+                if let Ok(Some(Some(connected))) = timeout(delay, connects.next()).await {
+                    return Ok(connected);
+                }
+                continue;
+            }
+            let is_expected = self.tasks.expects_task(selector.backends, Instant::now());
+            if !std::mem::replace(&mut was_expected, is_expected) && !is_expected {
+                return Err(if tried.is_empty() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_GATEWAY });
+            }
+            tried.clear();
+            tokio::select! {
+                () = changed => {}
+                () = sleep(RECONNECT_INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn open(&self, lease: TaskLease, is_http2: bool) -> Option<(TaskLease, TaskConnection)> {
+        let source = if lease.task.is_encrypted { &self.encrypted } else { &self.plain };
+        let mut opening = pin!(TaskConnection::open(source, lease.address, is_http2));
+        let (result, avoidance) = match timeout(HEDGE_DELAY, &mut opening).await {
+            Ok(result) => (result, AVOIDANCE_AFTER_ERROR),
+            Err(_) => {
+                lease.task.avoid(AVOIDANCE_AFTER_SILENCE);
+                (opening.await, AVOIDANCE_AFTER_SILENCE)
+            }
+        };
+        match result {
+            Ok(connection) => {
+                lease.task.record_connect();
+                Some((lease, connection))
+            }
+            Err(error) => {
+                lease.task.avoid(avoidance);
+                lease.log_failure(&error);
+                None
+            }
+        }
+    }
+}
+
+fn error_page(status: StatusCode) -> Response<Body> {
+    match status {
+        StatusCode::SERVICE_UNAVAILABLE => plain_page(status, "The service has no healthy task."),
+        _ if status.is_client_error() => plain_page(status, "The request is incomplete or invalid."),
+        _ => plain_page(status, "The service sent no valid response."),
+    }
+}
+
+fn build_request(head: &Parts, body: Body, address: SocketAddrV4, passes_host: bool, is_http2: bool) -> http::Result<Request<Body>> {
+    let mut head = head.clone();
+    if !passes_host || head.headers.get(header::HOST).is_none_or(HeaderValue::is_empty) {
+        head.headers.insert(header::HOST, HeaderValue::try_from(address.to_string())?);
+    }
+    // The body alone decides the framing, whatever a middleware has done to the headers.
+    let length = body.size_hint().exact();
+    let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
+    match length {
+        None if !is_http2 => head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked")),
+        _ => head.headers.remove(header::TRANSFER_ENCODING),
+    };
+    if let Some(length) = length.filter(|length| *length > 0 || had_length || matches!(head.method.as_str(), "POST" | "PUT" | "PATCH")) {
+        head.headers.insert(header::CONTENT_LENGTH, length.into());
+    }
+    head.version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+    if is_http2 && let Some(host) = head.headers.remove(header::HOST) {
+        head.uri = http::uri::Builder::from(head.uri).scheme("http").authority(host.as_bytes()).build()?;
+    }
+    Ok(Request::from_parts(head, body))
+}
+
+fn adapt_response(
+    mut response: Response<Incoming>,
+    mut lease: TaskLease,
+    connection: TaskConnection,
+    new_cookie: Option<&StickyCookie>,
+) -> Response<Body> {
+    if let Some(StickyCookie { name, attributes }) = new_cookie {
+        match HeaderValue::try_from(format!("{name}={}{attributes}", lease.task.cookie)) {
+            Ok(cookie) => _ = response.headers_mut().append(header::SET_COOKIE, cookie),
+            Err(error) => lease.log_failure(&error),
+        }
+    }
+    // Tunnels and event streams end their lease here, because a drain would wait for them in vain.
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return response.map(|_| Body::empty());
+    }
+    let closes = response.version() == Version::HTTP_10 || response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
+    headers::remove_hop_by_hop(response.headers_mut());
+    if headers::has_content_type(response.headers(), "text/event-stream") {
+        return response.map(Body::wrap);
+    }
+    lease.reusable = (!closes).then_some(connection);
+    response.map(|body| Body::wrap(LeasedBody { body, _lease: lease }))
+}
+
+struct LeasedBody {
+    body: Incoming,
+    _lease: TaskLease,
+}
+
+impl HttpBody for LeasedBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> FramePoll {
+        Pin::new(&mut self.body).poll_frame(cx).map_err(Into::into)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

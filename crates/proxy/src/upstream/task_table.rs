@@ -1,0 +1,167 @@
+//! Lists the tasks of each service, and chooses one for a request.
+//!
+//! Invariant: a task is leased and retired under the table's lock, so a retired task gets no further request.
+
+use super::task::{POOL_IDLE_MAX, Task, TaskLease};
+use parking_lot::RwLock;
+use std::{
+    collections::{BTreeSet, HashMap},
+    convert::Infallible,
+    net::SocketAddrV4,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+use swarm_protocol::proxy::{MapDelta, Readiness, RoutedTask};
+use swarm_routing::Backend;
+use swarm_types::{ServiceId, TaskId};
+use tokio::sync::Notify;
+
+/// Requests wait for an expected task until this long after the last task left. It covers the default stop grace of 10 s and a start.
+const HOLD_MAX: Duration = Duration::from_secs(20);
+/// The time that a retired task gets for its requests before the update is acknowledged.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct TaskTable {
+    entries: RwLock<Entries>,
+    pub(super) changed: Notify,
+}
+
+#[derive(Default)]
+struct Entries {
+    listed: HashMap<TaskId, Arc<RoutedTask>>,
+    services: HashMap<ServiceId, ServiceTasks>,
+    /// The retired tasks with the ends of their drains.
+    draining: Vec<(Arc<Task>, Instant)>,
+}
+
+struct ServiceTasks {
+    in_service: Vec<Arc<Task>>,
+    expected: BTreeSet<TaskId>,
+    listed_count: usize,
+    hold_until: Instant,
+    turn: AtomicUsize,
+}
+
+/// The tasks that may serve one request.
+pub(super) struct Selector<'a> {
+    pub backends: &'a [Backend],
+    pub cookie: Option<&'a [u8]>,
+    /// These tasks have failed this request, and are its last choice.
+    pub failed: Vec<TaskId>,
+}
+
+impl Selector<'_> {
+    pub(super) fn sticks_to(&self, task: &Task) -> bool {
+        self.cookie == Some(task.cookie.as_bytes())
+    }
+}
+
+impl TaskTable {
+    /// Calls `publish_routes` while no request can choose a task, so that a new route finds its tasks.
+    pub(crate) fn apply(&self, delta: MapDelta<TaskId, Arc<RoutedTask>>, publish_routes: impl FnOnce()) {
+        let now = Instant::now();
+        let mut entries = self.entries.write();
+        publish_routes();
+        let identity = |task: &Arc<RoutedTask>| (task.service, task.address, task.is_encrypted, task.readiness);
+        for (id, task) in delta {
+            if entries.listed.get(&id).map(identity) != task.as_ref().map(identity) {
+                entries.remove(id, now);
+                if let Some(task) = task {
+                    entries.insert(id, task, now);
+                }
+            }
+        }
+        drop(entries);
+        self.changed.notify_waiters();
+    }
+
+    /// The future ends when the tasks that are retired at the call have answered their requests, or have had their time.
+    pub(crate) fn wait_for_retired(&self) -> impl Future<Output = ()> + use<> {
+        let draining = self.entries.read().draining.clone();
+        async move {
+            for (task, deadline) in draining {
+                tokio::select! {
+                    () = task.wait_until_drained() => {}
+                    () = tokio::time::sleep_until(deadline.into()) => {}
+                }
+            }
+        }
+    }
+
+    /// Closes idle connections, and forgets the services without tasks.
+    pub(crate) async fn expire_periodically(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(POOL_IDLE_MAX).await;
+            for task in self.entries.read().services.values().flat_map(|service| &service.in_service) {
+                task.close_connections_idle_for(POOL_IDLE_MAX);
+            }
+            let now = Instant::now();
+            let mut entries = self.entries.write();
+            entries.draining.retain(|(_, deadline)| now < *deadline);
+            entries.services.retain(|_, service| service.listed_count > 0 || now < service.hold_until);
+        }
+    }
+
+    /// Chooses the task of the cookie, or else the next in turn. A task with a recent failure is chosen only if no other remains.
+    pub(super) fn choose(&self, selector: &Selector<'_>, excluded: &[SocketAddrV4], now: Instant) -> Option<TaskLease> {
+        let entries = self.entries.read();
+        let services: smallvec::SmallVec<[_; 2]> = entries.services_of(selector.backends).collect();
+        let count = services.iter().map(|(service, _)| service.in_service.len()).sum();
+        let start = services.first()?.0.turn.fetch_add(1, Relaxed).checked_rem(count)?;
+        let tasks = services.iter().flat_map(|(service, port)| service.in_service.iter().map(|task| (task, *port)));
+        let in_turn = tasks.clone().skip(start).chain(tasks.take(start));
+        let allowed = in_turn.filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
+        let untried = allowed.clone().filter(|(task, _)| !selector.failed.contains(&task.id));
+        let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task)));
+        let preferred = sticky.or_else(|| untried.clone().find(|(task, _)| !task.is_avoided(now)));
+        let (task, port) = preferred.or_else(|| untried.chain(allowed).next())?;
+        Some(task.lease(port))
+    }
+
+    /// Whether a task is about to serve, so that a request without a task should wait.
+    pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
+        self.entries.read().services_of(backends).any(|(service, _)| {
+            (!service.expected.is_empty() && now < service.hold_until) || service.in_service.iter().any(|task| task.is_starting(now))
+        })
+    }
+}
+
+impl Entries {
+    fn services_of(&self, backends: &[Backend]) -> impl Iterator<Item = (&ServiceTasks, u16)> {
+        backends.iter().filter_map(|backend| Some((self.services.get(&backend.service)?, backend.port)))
+    }
+
+    fn insert(&mut self, id: TaskId, task: Arc<RoutedTask>, now: Instant) {
+        let service = self.services.entry(task.service).or_insert_with(|| ServiceTasks {
+            in_service: Vec::new(),
+            expected: BTreeSet::new(),
+            listed_count: 0,
+            // This process may have started during an update.
+            hold_until: now + HOLD_MAX,
+            turn: AtomicUsize::new(0),
+        });
+        service.listed_count += 1;
+        match task.readiness {
+            Readiness::InService => service.in_service.push(Arc::new(Task::new(id, &task, now))),
+            Readiness::Expected => service.expected.extend([id]),
+            Readiness::OutOfService => {}
+        }
+        self.listed.insert(id, task);
+    }
+
+    fn remove(&mut self, id: TaskId, now: Instant) {
+        let Some(service) = self.listed.remove(&id).and_then(|task| self.services.get_mut(&task.service)) else { return };
+        service.listed_count -= 1;
+        service.expected.remove(&id);
+        if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
+            let task = service.in_service.swap_remove(index);
+            task.retire();
+            service.hold_until = now + HOLD_MAX;
+            self.draining.push((task, now + DRAIN_MAX));
+        }
+    }
+}
