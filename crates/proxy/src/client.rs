@@ -4,14 +4,11 @@ use std::net::{IpAddr, Ipv6Addr};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientInfo {
-    /// The TCP peer, or the source in its PROXY header. Never an IPv4-mapped address.
-    pub ip: IpAddr,
+    /// The TCP peer, the source in its PROXY header, or the client that a trusted proxy names. Never an IPv4-mapped address.
+    pub origin: IpAddr,
     pub is_tls: bool,
-    /// Whether `ip` is a trusted proxy.
+    /// Whether the request comes from a trusted proxy.
     pub is_trusted: bool,
-    /// The port that accepted the connection.
-    pub port: u16,
-    pub https_port: u16,
 }
 
 /// Returns the address under which limits count a client. One IPv6 subscriber has a whole /64.

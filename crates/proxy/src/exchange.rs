@@ -32,7 +32,6 @@ pub(crate) struct ClientConnection {
     pub proxy: &'static Proxy,
     pub permit: ConnectionPermit,
     pub ip: IpAddr,
-    pub port: u16,
     pub is_tls: bool,
     pub forwarding: ForwardingHeaders,
     /// A child of the proxy's token, so that connections do not contend for one lock.

@@ -17,11 +17,13 @@ use swarm_protocol::proxy::Challenge;
 use swarm_routing::{RequestHead, normalize_host};
 
 pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
-    let ClientConnection { proxy, ip, port, is_tls, .. } = *connection;
+    let ClientConnection { proxy, ip, is_tls, .. } = *connection;
     let is_http2 = request.version() == Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
     let snapshot = proxy.snapshot.load();
-    let client = ClientInfo { ip, is_tls, is_trusted: snapshot.trusts(ip), port, https_port: proxy.host.https_port };
+    let is_trusted = snapshot.trusts(ip);
+    let origin = if is_trusted { headers::find_origin(request.headers(), ip, |hop| snapshot.trusts(hop)) } else { ip };
+    let client = ClientInfo { origin, is_tls, is_trusted };
     let mut exchange = Exchange::begin(connection, &request, snapshot.config.spec.access_log);
     let (mut parts, body) = request.into_parts();
     let route = find_route(&snapshot, &exchange, &client, &mut parts);
@@ -67,7 +69,7 @@ fn find_route(
     if let Some(response) = answer_challenge(snapshot, &host, parts.uri.path()) {
         return ControlFlow::Break(response);
     }
-    match snapshot.routes.find(&RequestHead { is_tls: client.is_tls, host: &host, client: client.ip, parts }) {
+    match snapshot.routes.find(&RequestHead { is_tls: client.is_tls, host: &host, client: client.origin, parts }) {
         Some(served) => ControlFlow::Continue(Arc::clone(served)),
         None => ControlFlow::Break(plain_page(StatusCode::NOT_FOUND, "No route matches this request.")),
     }
@@ -82,9 +84,13 @@ fn answer_challenge(snapshot: &Snapshot, host: &str, path: &str) -> Option<Respo
     (token == requested).then(|| Response::new(Bytes::from(key_authorization.clone()).into()))
 }
 
-async fn serve_route(served: &ServedRoute, request: Request<Body>, _client: &ClientInfo, upstream: &Upstream) -> Response<Body> {
-    if served.route.closed.is_some() {
+async fn serve_route(served: &ServedRoute, request: Request<Body>, client: &ClientInfo, upstream: &Upstream) -> Response<Body> {
+    let (Ok(chain), None) = (&served.chain, &served.route.closed) else {
         return plain_page(StatusCode::SERVICE_UNAVAILABLE, "This route is closed.");
+    };
+    if chain.is_empty() {
+        return upstream.forward(&served.route, request).await;
     }
-    upstream.forward(&served.route, request).await
+    // The box keeps the future of a request without middlewares small.
+    Box::pin(chain.run(request, client, upstream, |request| upstream.forward(&served.route, request))).await
 }

@@ -2,7 +2,10 @@
 
 use crate::client::ClientInfo;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header, request::Parts};
-use std::borrow::Cow;
+use std::{
+    borrow::Cow,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+};
 use swarm_routing::normalize_path;
 
 static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -148,6 +151,18 @@ impl ForwardingHeaders {
         headers.insert(&FORWARDED_SERVER, self.server.clone());
         headers.entry(&REAL_IP).or_insert_with(|| self.client_ip.clone());
     }
+}
+
+/// Follows `X-Forwarded-For` back from a trusted peer to the first untrusted address, because the client wrote the entries before that.
+///
+/// An unreadable entry counts as 0.0.0.0, so the client does not get the rights of a proxy.
+pub(crate) fn find_origin(headers: &HeaderMap, peer: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
+    let parse = |entry| {
+        let text = std::str::from_utf8(entry).unwrap_or_default();
+        let address = text.parse().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));
+        address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical())
+    };
+    tokens(headers, &FORWARDED_FOR).map(parse).reduce(|origin, hop| if is_trusted(hop) { origin } else { hop }).unwrap_or(peer)
 }
 
 fn is_forwarding_header(name: &str) -> bool {

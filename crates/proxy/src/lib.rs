@@ -13,6 +13,7 @@ mod exchange;
 mod handler;
 mod headers;
 mod metrics;
+mod middleware;
 mod process;
 mod proxy;
 mod routes;

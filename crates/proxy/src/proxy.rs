@@ -40,7 +40,6 @@ impl Snapshot {
 
 pub(crate) struct HostInfo {
     pub name: HeaderValue,
-    pub https_port: u16,
     pub open_files_max: usize,
 }
 

@@ -1,12 +1,14 @@
 //! Holds the routes in the form that serves requests.
 
-use crate::metrics::RouteMetrics;
+use crate::{metrics::RouteMetrics, middleware::Chain};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_routing::{RequestHead, Route, RouteTable};
 
 /// Lives while its route is unchanged.
 pub(crate) struct ServedRoute {
     pub route: Arc<Route>,
+    /// An error closes the route.
+    pub chain: http::Result<Chain>,
     pub metrics: Arc<RouteMetrics>,
 }
 
@@ -14,7 +16,7 @@ impl ServedRoute {
     fn new(route: &Arc<Route>, previous: Option<&Arc<Self>>) -> Self {
         let metrics = previous.map(|previous| Arc::clone(&previous.metrics)).filter(|metrics| metrics.service == route.service_name);
         let metrics = metrics.unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
-        Self { route: Arc::clone(route), metrics }
+        Self { route: Arc::clone(route), chain: Chain::new(route), metrics }
     }
 }
 
@@ -39,7 +41,10 @@ impl ServedRoutes {
         };
         let by_name: BTreeMap<_, _> = routes.map(|route| (route.name.clone(), serve(route))).collect();
         let table = RouteTable::new(by_name.values().map(|served| (Arc::clone(&served.route), Arc::clone(served))));
-        Self { by_name, table, problems: Vec::new() }
+        let errors = by_name.iter().filter_map(|(name, served)| Some((name, served.chain.as_ref().err()?)));
+        let problems =
+            errors.map(|(name, error)| format!("the route {name} is closed, because a middleware is invalid: {error}")).collect();
+        Self { by_name, table, problems }
     }
 
     pub(crate) fn find(&self, head: &RequestHead<'_>) -> Option<&Arc<ServedRoute>> {

@@ -97,7 +97,7 @@ pub fn run(flags: &Flags) -> Result<(), StartError> {
 
     // Static text needs no reference count, for which all requests would contend.
     let name = nix::unistd::gethostname().map_err(io::Error::from)?.as_encoded_bytes().escape_ascii().to_string().leak();
-    let host = HostInfo { name: HeaderValue::from_static(name), https_port: flags.https_port, open_files_max };
+    let host = HostInfo { name: HeaderValue::from_static(name), open_files_max };
     let proxy = Box::leak(Box::new(Proxy::new(host, Certificates::new()?, upstream, AccessLog::start()?)));
     let runtime = tokio::runtime::Runtime::new()?;
     let result = runtime.block_on(serve(proxy, flags, fds, predecessor));

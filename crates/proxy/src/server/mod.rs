@@ -79,7 +79,6 @@ async fn shake_hands(
         proxy,
         permit,
         ip: addresses.source,
-        port: local.port(),
         is_tls,
         forwarding: ForwardingHeaders { client_ip, server: proxy.host.name.clone() },
         draining: proxy.draining.child_token(),

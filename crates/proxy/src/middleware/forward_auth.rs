@@ -1,0 +1,152 @@
+//! Runs the middleware `forwardauth`. A server sees the head of each request. The client gets the server's response unless it is a 2xx.
+
+use super::headers::{header_text, is_same_variable, path_and_query, remove_headers};
+use crate::{
+    body::{Body, BoxError, plain_page},
+    upstream::Upstream,
+};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
+use http_body_util::{BodyExt, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::{TokioExecutor, TokioTimer},
+};
+use std::{
+    ops::ControlFlow::{self, Break, Continue},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use swarm_routing::middleware::ForwardAuth;
+use tokio::time::timeout;
+
+/// As in Traefik. A slower server causes 502.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The proxy reads the body of an approval only to reuse the connection. It closes the connection at either limit.
+const APPROVAL_BYTES_MAX: usize = 16 * 1024;
+const APPROVAL_BODY_TIMEOUT: Duration = Duration::from_millis(100);
+/// Shorter than the keep-alive time of common servers, so a request does not meet a closing connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// These headers describe one connection or one body, so they never move to another message.
+const MESSAGE_HEADERS: &[&str] =
+    &["connection", "keep-alive", "upgrade", "te", "trailer", "transfer-encoding", "content-length", "expect", "host"];
+
+/// Connects to servers outside the cluster, and trusts the root certificates of the host.
+static EXTERNAL_CLIENT: LazyLock<Client<HttpsConnector<HttpConnector>, Body>> = LazyLock::new(|| {
+    let loaded = rustls_native_certs::load_native_certs();
+    for error in loaded.errors {
+        tracing::warn!(%error, "could not read root certificates for forwardauth");
+    }
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(loaded.certs);
+    let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let tls = builder
+        .with_safe_default_protocol_versions()
+        .expect("the default provider supports the default versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+    Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(connector)
+});
+
+pub(super) struct AuthServer {
+    settings: ForwardAuth,
+    /// Only the path and the query for a service of the cluster.
+    uri: Uri,
+    host: HeaderValue,
+    /// The scheme and the authority.
+    origin: String,
+    /// Only the first of consecutive failures is logged.
+    is_failing: AtomicBool,
+}
+
+impl AuthServer {
+    pub(super) fn new(settings: ForwardAuth) -> http::Result<Self> {
+        let address: Uri = settings.address.parse()?;
+        let authority = address.authority().map_or("", |authority| authority.as_str());
+        Ok(Self {
+            host: authority.parse()?,
+            origin: format!("{}://{authority}", address.scheme_str().unwrap_or("http")),
+            uri: if settings.backend.is_some() { address.path_and_query().cloned().map(Uri::from).unwrap_or_default() } else { address },
+            is_failing: AtomicBool::new(false),
+            settings,
+        })
+    }
+
+    /// Returns the cookies for the response if the server approves the request.
+    pub(super) async fn authorize(&self, head: &mut Parts, upstream: &Upstream) -> ControlFlow<Response<Body>, Vec<HeaderValue>> {
+        let result = timeout(RESPONSE_TIMEOUT, self.send_request(head, upstream)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
+        let (approval, body) = match result {
+            Ok(response) if response.status().is_success() => response.into_parts(),
+            Ok(denial) => return Break(self.adapt_denial(denial)),
+            Err(error) => {
+                if !was_failing {
+                    tracing::warn!(server = self.origin, error, "the forwardauth server failed; its route refuses requests");
+                }
+                return Break(plain_page(StatusCode::BAD_GATEWAY, "The authentication server does not respond."));
+            }
+        };
+        let _drained = timeout(APPROVAL_BODY_TIMEOUT, Limited::new(body, APPROVAL_BYTES_MAX).collect()).await;
+        // The client must not supply a header that the task believes to come from the server.
+        remove_headers(&mut head.headers, |name| self.is_set_by_server(name));
+        copy_headers(&approval.headers, &mut head.headers, |name| self.is_set_by_server(name));
+        let is_listed = |cookie: &&HeaderValue| {
+            let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
+            self.settings.response_cookies.iter().any(|listed| Some(listed.as_bytes()) == name)
+        };
+        Continue(approval.headers.get_all(header::SET_COOKIE).iter().filter(is_listed).cloned().collect())
+    }
+
+    async fn send_request(&self, head: &Parts, upstream: &Upstream) -> Result<Response<Body>, BoxError> {
+        let method = if self.settings.preserves_method { &head.method } else { &Method::GET };
+        let mut request = Request::builder().method(method).uri(&self.uri).header(header::HOST, &self.host).body(Body::empty())?;
+        let headers = request.headers_mut();
+        let listed = &self.settings.request_headers;
+        copy_headers(&head.headers, headers, |name| {
+            listed.is_empty() || name.starts_with("x-forwarded-") || listed.iter().any(|item| item == name)
+        });
+        // The server must judge the request that the proxy routes, even if a load balancer passes on these headers from its client.
+        headers.insert("x-forwarded-method", head.method.as_str().parse()?);
+        headers.insert("x-forwarded-host", header_text(&head.headers, header::HOST).parse()?);
+        headers.insert("x-forwarded-uri", path_and_query(head).parse()?);
+        let response = match self.settings.backend {
+            Some(backend) => upstream.send_to(backend, request).await,
+            None => EXTERNAL_CLIENT.request(request).await?.map(Body::wrap),
+        };
+        if response.status().is_informational() { Err("the server switched protocols".into()) } else { Ok(response) }
+    }
+
+    fn is_set_by_server(&self, name: &str) -> bool {
+        let mut patterns = self.settings.response_header_pattern.iter();
+        !MESSAGE_HEADERS.contains(&name)
+            && (self.settings.response_headers.iter().any(|listed| is_same_variable(listed, name))
+                || patterns
+                    .any(|pattern| pattern.is_match(name) || pattern.is_match(&name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"))))
+    }
+
+    fn adapt_denial(&self, denial: Response<Body>) -> Response<Body> {
+        let (head, body) = denial.into_parts();
+        let mut response = Response::new(body);
+        *response.status_mut() = head.status;
+        copy_headers(&head.headers, response.headers_mut(), |_| true);
+        let location = header_text(&head.headers, header::LOCATION);
+        let is_path = location.starts_with('/') && !location.starts_with("//");
+        if is_path
+            && !self.settings.preserves_location
+            && let Ok(absolute) = format!("{}{location}", self.origin).parse()
+        {
+            response.headers_mut().insert(header::LOCATION, absolute);
+        }
+        response
+    }
+}
+
+fn copy_headers(from: &HeaderMap, to: &mut HeaderMap, should_copy: impl Fn(&str) -> bool) {
+    for (name, value) in from.iter().filter(|(name, _)| !MESSAGE_HEADERS.contains(&name.as_str()) && should_copy(name.as_str())) {
+        to.append(name, value.clone());
+    }
+}

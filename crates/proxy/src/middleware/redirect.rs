@@ -1,0 +1,67 @@
+//! Runs the middlewares `redirectscheme` and `redirectregex`.
+
+use super::headers::{header_text, is_https, path_and_query};
+use crate::body::{Body, plain_page};
+use http::{
+    Method, Response, StatusCode,
+    header::{HOST, LOCATION},
+    request::Parts,
+};
+use std::ops::ControlFlow::{self, Break, Continue};
+use swarm_routing::{
+    Pattern,
+    middleware::{RedirectPort, RedirectScheme},
+};
+
+pub(super) fn redirect_to_scheme(settings: &RedirectScheme, head: &Parts) -> ControlFlow<Response<Body>> {
+    let is_https = is_https(head);
+    let (host, port) = split_authority(head);
+    let port = port.unwrap_or(default_port(is_https));
+    let target_port = match settings.port {
+        RedirectPort::Fixed(fixed) => fixed,
+        RedirectPort::Proxy { .. } if is_https => port,
+        RedirectPort::Proxy { http, https } if port == http => https,
+        RedirectPort::Proxy { .. } => default_port(true),
+    };
+    if is_https == settings.to_https && port == target_port {
+        return Continue(());
+    }
+    let target_port = Some(target_port).filter(|port| *port != default_port(settings.to_https));
+    Break(redirect(head, &format_url(settings.to_https, host, target_port, head), settings.is_permanent))
+}
+
+pub(super) fn redirect_by_pattern(pattern: &Pattern, replacement: &str, is_permanent: bool, head: &Parts) -> ControlFlow<Response<Body>> {
+    let (host, port) = split_authority(head);
+    let url = format_url(is_https(head), host, port, head);
+    let target = pattern.replacen(&url, super::rewrite::REPLACEMENTS_MAX, replacement);
+    if target == url { Continue(()) } else { Break(redirect(head, &target, is_permanent)) }
+}
+
+fn default_port(is_https: bool) -> u16 {
+    if is_https { 443 } else { 80 }
+}
+
+/// An IPv6 address keeps its brackets.
+fn split_authority(head: &Parts) -> (&str, Option<u16>) {
+    let authority = header_text(&head.headers, HOST);
+    authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or((authority, None), |(host, port)| (host, port.parse().ok()))
+}
+
+fn format_url(is_https: bool, host: &str, port: Option<u16>, head: &Parts) -> String {
+    let scheme = if is_https { "https" } else { "http" };
+    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    format!("{scheme}://{host}{port}{}", path_and_query(head))
+}
+
+fn redirect(head: &Parts, target: &str, is_permanent: bool) -> Response<Body> {
+    let Ok(location) = target.parse() else { return plain_page(StatusCode::BAD_REQUEST, "The URL is invalid.") };
+    let status = match (is_permanent, head.method == Method::GET) {
+        (true, true) => StatusCode::MOVED_PERMANENTLY,
+        (true, false) => StatusCode::PERMANENT_REDIRECT,
+        (false, true) => StatusCode::FOUND,
+        (false, false) => StatusCode::TEMPORARY_REDIRECT,
+    };
+    let mut response = plain_page(status, "This page has another address.");
+    response.headers_mut().insert(LOCATION, location);
+    response
+}
