@@ -1,0 +1,13 @@
+//! Tests the proxy's binary on loopback.
+
+#![cfg(test)]
+
+mod certificates;
+mod failures;
+mod guards;
+mod lifecycle;
+mod limits;
+mod peers;
+mod protocols;
+mod support;
+mod traefik;
