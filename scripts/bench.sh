@@ -5,12 +5,23 @@ set -eu
 
 cd "$(dirname "$0")/.."
 
-if ! command -v etcd >/dev/null 2>&1 || ! command -v etcdctl >/dev/null 2>&1; then
+install_packages() {
 	as_root=
 	[ "$(id -u)" -eq 0 ] || as_root=sudo
 	$as_root apt-get -q update
-	$as_root apt-get -q install --yes --no-install-recommends etcd-server etcd-client
-fi
+	$as_root apt-get -q install --yes --no-install-recommends "$@"
+}
+
+{ command -v etcd && command -v etcdctl; } >/dev/null || install_packages etcd-server etcd-client
+
+case " $* " in *" proxy "*)
+	traefik=$PWD/target/traefik-3.7.1
+	PATH=$traefik/bin:$PATH:/usr/sbin
+	{ command -v haproxy && command -v h2load; } >/dev/null || install_packages haproxy nghttp2-client
+	# Debian has no Traefik.
+	command -v traefik >/dev/null || micromamba create -q -y -p "$traefik" -c conda-forge traefik=3.7.1
+	;;
+esac
 
 cargo build --release --locked --workspace
 

@@ -10,6 +10,7 @@ mod images;
 mod metrics;
 mod networks;
 mod place;
+mod proxy;
 mod ps;
 mod services;
 mod writes;
@@ -19,7 +20,7 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

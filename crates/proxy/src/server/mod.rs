@@ -23,6 +23,7 @@ use tokio::{
 };
 use tokio_rustls::LazyConfigAcceptor;
 
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
 /// Ends a connection that has not completed TLS, or has not begun a plain request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// `accept` fails at once for as long as files or memory are lacking.
@@ -85,7 +86,7 @@ async fn shake_hands(
         upgrade: parking_lot::Mutex::default(),
     });
     if !is_tls {
-        let is_http2 = unless_evicted(&client.permit, socket.starts_with(b"PRI * HTTP/2")).await?;
+        let is_http2 = unless_evicted(&client.permit, socket.starts_with(HTTP2_PREFACE)).await?;
         return Ok(connection::serve(client, socket, is_http2));
     }
     let start = unless_evicted(&client.permit, LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket)).await?;
