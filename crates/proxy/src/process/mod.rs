@@ -1,6 +1,6 @@
 //! Runs the process: opens the sockets as root, serves without root, and drains after a handover or SIGTERM.
 //!
-//! The main thread accepts connections and applies configurations, so a large update delays no request.
+//! The main thread accepts connections and applies configurations, so a large update delays no open connection.
 
 mod control;
 mod frames;
@@ -11,7 +11,7 @@ mod privileges;
 use crate::{
     access_log::AccessLog,
     proxy::{HostInfo, Proxy},
-    server::accept_clients,
+    server::{ServerThreads, accept_clients},
     tls::Certificates,
     upstream::{SocketSource, Upstream},
 };
@@ -99,10 +99,7 @@ pub fn run(flags: &Flags) -> Result<(), StartError> {
     let name = nix::unistd::gethostname().map_err(io::Error::from)?.as_encoded_bytes().escape_ascii().to_string().leak();
     let host = HostInfo { name: HeaderValue::from_static(name), open_files_max };
     let proxy = Box::leak(Box::new(Proxy::new(host, Certificates::new()?, upstream, AccessLog::start()?)));
-    let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(serve(proxy, flags, fds, predecessor));
-    runtime.shutdown_background();
-    result
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(serve(proxy, flags, fds, predecessor))
 }
 
 fn enter_namespace(path: Option<&Path>) -> Result<SocketSource, StartError> {
@@ -137,6 +134,7 @@ async fn serve(proxy: &'static Proxy, flags: &Flags, fds: ListenerFds<OwnedFd>, 
         proxy.stopping.cancel();
     });
     tokio::spawn(proxy.upstream.tasks.expire_periodically());
+    let threads = ServerThreads::start()?;
     let listeners = Listeners::register(fds)?;
     if let Some(stream) = predecessor {
         let predecessor = Handover::take_over(proxy, stream).await.map_err(StartError::Handover)?;
@@ -148,7 +146,7 @@ async fn serve(proxy: &'static Proxy, flags: &Flags, fds: ListenerFds<OwnedFd>, 
         });
     }
     tracing::info!("listening on ports {} and {}", flags.http_port, flags.https_port);
-    if let Some(mut successor) = listeners.accept_until_replaced(proxy, &flags.launch_id).await {
+    if let Some(mut successor) = listeners.accept_until_replaced(proxy, &threads, &flags.launch_id).await {
         tracing::info!("a new proxy took over; finishing the open connections");
         tokio::spawn(async move {
             if let Err(error) = successor.follow().await {
@@ -179,12 +177,12 @@ impl Listeners {
     }
 
     /// Returns the successor, or `None` after SIGTERM.
-    async fn accept_until_replaced(self, proxy: &'static Proxy, launch_id: &str) -> Option<Handover> {
+    async fn accept_until_replaced(self, proxy: &'static Proxy, threads: &ServerThreads, launch_id: &str) -> Option<Handover> {
         let fds = [self.control.as_raw_fd(), self.handover.as_raw_fd(), self.http.as_raw_fd(), self.https.as_raw_fd()];
         loop {
             let mut successor = tokio::select! {
-                never = accept_clients(proxy, &self.http, false) => match never {},
-                never = accept_clients(proxy, &self.https, true) => match never {},
+                never = accept_clients(proxy, threads, &self.http, false) => match never {},
+                never = accept_clients(proxy, threads, &self.https, true) => match never {},
                 never = control::serve(proxy, &self.control, launch_id) => match never {},
                 successor = Handover::wait_for_successor(proxy, &self.handover, fds) => successor,
                 () = proxy.stopping.cancelled() => return None,

@@ -4,6 +4,9 @@ mod connection;
 mod preamble;
 mod request_reader;
 mod request_scanner;
+mod threads;
+
+pub(crate) use threads::ServerThreads;
 
 use crate::{
     admission::ConnectionPermit,
@@ -30,20 +33,21 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Clients wait in the listener's queue until the first configuration. Dropping the future leaves the accepted connections running.
-pub(crate) async fn accept_clients(proxy: &'static Proxy, listener: &TcpListener, is_tls: bool) -> Infallible {
+pub(crate) async fn accept_clients(proxy: &'static Proxy, threads: &ServerThreads, listener: &TcpListener, is_tls: bool) -> Infallible {
     proxy.is_configured.subscribe().wait_for(|is_configured| *is_configured).await.expect("the proxy has the sender");
     loop {
-        match listener.accept().await {
+        match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
                 let peer = peer.ip().to_canonical();
                 if let Some(permit) = proxy.admit(peer) {
-                    // The box frees the memory of the handshake when it ends.
-                    let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, shake_hands(proxy, stream, peer, permit, is_tls)));
-                    // Clients cause these errors at will, so they are not logged.
-                    proxy.connection_loops.spawn(async move {
+                    let connection = async move {
+                        // The box frees the memory of the handshake when it ends.
+                        let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, shake_hands(proxy, stream, peer, permit, is_tls)));
+                        // Clients cause these errors at will, so they are not logged.
                         let Ok(Ok(serving)) = handshake.await else { return };
                         serving.await;
-                    });
+                    };
+                    proxy.connection_loops.spawn_on(connection, threads.next_runtime());
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -58,14 +62,14 @@ pub(crate) async fn accept_clients(proxy: &'static Proxy, listener: &TcpListener
 /// Returns the future that serves the requests.
 async fn shake_hands(
     proxy: &'static Proxy,
-    stream: TcpStream,
+    stream: std::net::TcpStream,
     peer: IpAddr,
     mut permit: ConnectionPermit,
     is_tls: bool,
 ) -> io::Result<BoxFuture<'static, ()>> {
     let local = stream.local_addr()?;
     let mut addresses = Addresses { source: peer, destination: local.ip().to_canonical() };
-    let mut socket = ClientSocket::new(stream);
+    let mut socket = ClientSocket::new(TcpStream::from_std(stream)?);
     let allows_proxy_header = {
         let snapshot = proxy.snapshot.load();
         snapshot.config.spec.proxy_protocol && snapshot.trusts(peer)

@@ -15,7 +15,7 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::{error::Error as _, io, net::SocketAddrV4, pin::pin, time::Duration};
+use std::{error::Error as _, io, net::SocketAddrV4, pin::pin, thread::ThreadId, time::Duration};
 use tokio::time::timeout;
 
 /// Allows the third retransmission of the first segment, after 7 s.
@@ -23,7 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Also limits the head of a response.
 const BUFFER_BYTES_MAX: u32 = 128 << 10;
-const RESPONSE_HEADERS_MAX: usize = 500;
+/// hyper fills a table of this size for each response.
+const RESPONSE_HEADERS_MAX: usize = 256;
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +69,8 @@ pub(super) struct TaskConnection {
     sender: RequestSender,
     socket: TaskSocket,
     port: u16,
+    /// Runs the loop of the connection.
+    thread: ThreadId,
 }
 
 impl TaskConnection {
@@ -91,11 +94,12 @@ impl TaskConnection {
             tokio::spawn(connection.with_upgrades());
             RequestSender::Http1(sender)
         };
-        Ok(Self { sender, socket, port: address.port() })
+        Ok(Self { sender, socket, port: address.port(), thread: std::thread::current().id() })
     }
 
-    pub(super) fn is_ready_for(&self, port: u16, is_http2: bool) -> bool {
-        self.port == port
+    pub(super) fn is_ready_for(&self, thread: ThreadId, port: u16, is_http2: bool) -> bool {
+        self.thread == thread
+            && self.port == port
             && match &self.sender {
                 RequestSender::Http1(sender) => !is_http2 && sender.is_ready(),
                 RequestSender::Http2(sender) => is_http2 && sender.is_ready(),

@@ -103,8 +103,9 @@ pub(super) struct TaskLease {
 
 impl TaskLease {
     pub(super) fn take_pooled(&self, is_http2: bool, now: Instant) -> Option<TaskConnection> {
+        let thread = std::thread::current().id();
         let pool = &mut self.task.state.lock().pool;
-        let index = pool.iter().rposition(|(connection, _)| connection.is_ready_for(self.address.port(), is_http2))?;
+        let index = pool.iter().rposition(|(connection, _)| connection.is_ready_for(thread, self.address.port(), is_http2))?;
         let (connection, used_at) = pool.remove(index);
         (now < used_at + POOL_IDLE_MAX).then_some(connection)
     }
