@@ -12,6 +12,15 @@ use super::{NODES, SHOP, proxies, wait_for_proxies};
 use crate::faults::failover::leader;
 
 pub(super) fn service_changes_fail_no_request(cluster: &Cluster) -> Result<()> {
+    let changed = change_shop_under_traffic(cluster);
+    scale_shop(cluster, 0)?;
+    wait_on_all_nodes(cluster, SHOP, "HTTP/2 503")?;
+    expect_response(cluster, 1, SHOP, &["content-type: text/plain", "Service Unavailable"])?;
+    scale_shop(cluster, 3)?;
+    changed.and(wait_on_all_nodes(cluster, SHOP, OK))
+}
+
+fn change_shop_under_traffic(cluster: &Cluster) -> Result<()> {
     let mut traffic = Traffic::start(cluster, &NODES, "GET POST")?;
     for replicas in [3, 1] {
         scale_shop(cluster, replicas)?;
@@ -28,14 +37,8 @@ pub(super) fn service_changes_fail_no_request(cluster: &Cluster) -> Result<()> {
     let (host, _) = cluster.containers("shop")?.pop().context("no task runs")?;
     replace_tasks(cluster, 1, &format!("node update --availability drain h{host}"))?;
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;
-    traffic.expect_no_failure("a drain")?;
-    drop(traffic);
-
-    scale_shop(cluster, 0)?;
-    wait_on_all_nodes(cluster, SHOP, "HTTP/2 503")?;
-    expect_response(cluster, 1, SHOP, &["content-type: text/plain", "Service Unavailable"])?;
-    scale_shop(cluster, 3)?;
-    wait_on_all_nodes(cluster, SHOP, OK)
+    // The drain follows the order of the last update, so no task runs for a moment.
+    traffic.expect_no_failure("a drain")
 }
 
 fn scale_shop(cluster: &Cluster, replicas: usize) -> Result<()> {
