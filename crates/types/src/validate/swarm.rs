@@ -14,6 +14,8 @@ const HEARTBEAT_DEFAULT: Nanos = 5_000_000_000;
 const CERT_EXPIRY_DEFAULT: Nanos = 90 * 24 * 3600 * 1_000_000_000;
 /// A shorter validity would cause constant renewals.
 const CERT_EXPIRY_MIN: Nanos = 3600 * 1_000_000_000;
+const PEM_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_PRIVATE_KEY: &str = "PRIVATE KEY-----";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSwarmSpec {
@@ -88,9 +90,9 @@ pub fn check_proxy(proxy: &ProxySpec) -> Result<(), InvalidSwarmSpec> {
             acme.directory.is_empty() || acme.directory.strip_prefix("https://").is_some_and(is_word),
             "the ACME directory must be an https:// URL",
         ),
-        (acme.ca_cert.is_empty() || acme.ca_cert.contains("-----BEGIN CERTIFICATE-----"), "the ACME CA certificate must be in PEM"),
+        (acme.ca_cert.is_empty() || acme.ca_cert.contains(PEM_CERTIFICATE), "the ACME CA certificate must be in PEM"),
         // Every client and every proxy can read the settings.
-        (!acme.ca_cert.contains("PRIVATE KEY"), "the ACME CA certificate must not include a private key"),
+        (!acme.ca_cert.contains(PEM_PRIVATE_KEY), "the ACME CA certificate must not include a private key"),
     ];
     rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Proxy(rule)))
 }
