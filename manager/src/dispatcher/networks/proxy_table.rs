@@ -15,7 +15,7 @@ use swarm_state::{Attachment, Event, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
 
 /// Stands for the table in the sets of networks that wake sessions and delay shutdowns. Every node has it while the proxy is on.
-pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> = LazyLock::new(|| NetworkId::from_random([0; 16]));
+pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> = LazyLock::new(|| NetworkId::from_random(*b"the proxy table."));
 
 /// Empty while the proxy is off. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -87,7 +87,7 @@ impl ProxyTable {
         let node = task.node_id.filter(|_| super::is_endpoint(task))?;
         let readiness = if super::in_service(task) {
             Readiness::InService
-        } else if task.by_update && task.desired_state <= TaskState::Running {
+        } else if (task.by_update || task.drain_deadline.is_some()) && task.desired_state <= TaskState::Running {
             Readiness::Expected
         } else {
             Readiness::OutOfService
