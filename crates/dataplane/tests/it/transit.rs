@@ -1,6 +1,8 @@
 //! Tests the paths from the reverse proxies to the tasks.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::time::Duration;
 
 use crate::forged::reaches;
 use crate::testbed::{NET, Testbed, desired, ip, query, serve};
@@ -30,7 +32,9 @@ fn proxies_reach_only_the_routed_port_and_tasks_reach_no_proxy() {
         let proxy = bed.planes[usize::from(node) - 1].namespace(transit_id(false)).expect("a transit network");
         let address = IpAddr::from([198, 18, 128, node]);
         assert_eq!(query(&proxy, (TASK, 8080)), "task 10.0.1.1");
-        assert!(!reaches(&proxy, address, &task, (TASK, 8081).into()));
+        // The task would refuse a connection that arrives.
+        let unrouted = proxy.enter(|| Ok(TcpStream::connect_timeout(&(TASK, 8081).into(), Duration::from_millis(200))));
+        assert_eq!(unrouted.expect("a namespace").map(drop).map_err(|error| error.kind()), Err(ErrorKind::TimedOut));
         assert!(!reaches(&task, TASK.into(), &proxy, (address, 80).into()));
     }
     server.join().expect("the server ends");

@@ -359,6 +359,6 @@ fn a_route_replaces_only_the_tasks_without_a_network() {
         world.update(service, |spec| drop(spec.labels.insert(swarm_types::ROUTE_LABEL.into(), "shop.example.com".into())));
         world.settle();
         assert_eq!(world.newest(&format!("{service}.1")).id != before, is_replaced);
-        assert_eq!(in_use(&world, ingress), usize::from(is_replaced));
+        assert_eq!(world.state.addresses_of(ingress).count(), usize::from(is_replaced));
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the admission of routes and of the proxy's settings.
 
-use super::{World, message, spec, with};
+use super::{World, message, node, spec, with};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -62,6 +62,9 @@ async fn a_stored_conflict_blocks_no_scaling_and_a_new_one_is_rejected() {
 async fn a_route_needs_a_network_that_the_proxy_reaches() {
     let world = world_with_ingress().await;
     update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await;
+    let mut worker = node(2, "w1", swarm_types::Role::Worker);
+    worker.api.description.engine = serde_json::from_value(json!({"Plugins": [{"Type": "Network", "Name": "macvlan"}]})).unwrap();
+    world.put(swarm_state::Object::Node(worker.into())).await;
     world.post("/networks/create", &json!({"Name": "lan", "Driver": "macvlan", "Scope": "swarm"})).await;
     for network in ["host", "lan"] {
         let spec = with(routed("web", "shop.example.com"), "/TaskTemplate/Networks", json!([{"Target": network}]));
