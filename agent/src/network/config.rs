@@ -8,6 +8,7 @@ use swarm_protocol::{AgentView, Generation, NetworkView};
 use swarm_types::{NetworkId, NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Default, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "the agent has only a few values, and they are nearly always the large variant")]
 pub enum NetworkConfig {
     /// The agent has just started. The loops change nothing.
     #[default]
