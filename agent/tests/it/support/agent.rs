@@ -206,7 +206,10 @@ pub(crate) async fn run_fake_manager() {
     let args: Vec<String> = std::env::args().collect();
     let flag = |name: &str| args.iter().position(|arg| arg == name).and_then(|at| args.get(at + 1)).cloned();
     let mode = fs::read_to_string(Path::new(&dir).join("mode")).unwrap_or_default();
-    fs::write(Path::new(&dir).join("manager.args"), args.join(" ")).expect("writes");
+    // A test reads the file as soon as it exists.
+    let partial = Path::new(&dir).join(format!("manager.args.{}", std::process::id()));
+    fs::write(&partial, args.join(" ")).expect("writes");
+    fs::rename(partial, Path::new(&dir).join("manager.args")).expect("renames");
     match mode.as_str() {
         "fail" => {
             eprintln!("swarm-manager: the disk is made of cheese");
