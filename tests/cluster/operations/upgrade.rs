@@ -85,6 +85,8 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     fs::copy(&program, program.with_extension("new"))?;
     fs::rename(program.with_extension("new"), &program)?;
 
+    // Each call of the doctor waits for the paused manager. The nodes with a session there must not count as down meanwhile.
+    swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
     let paused = cluster.agent(3).manager().context("the manager does not run")?;
     paused.signal(Signal::SIGSTOP)?;
     let postponed = cluster.agent(1).restart().and_then(|()| {
