@@ -39,7 +39,7 @@ pub struct RoutedTask {
 pub enum Readiness {
     /// The task is running, healthy and desired to run.
     InService,
-    /// An update is starting the task. A request may wait for it if no other task is in service.
+    /// An update or a drain is starting the task. A request may wait for it if no other task is in service.
     Expected,
     OutOfService,
 }
