@@ -17,7 +17,7 @@ use std::{
     },
     time::Duration,
 };
-use swarm_state::{Batch, Change, Object};
+use swarm_state::{Batch, Change, Key, Object};
 use swarm_types::{Actor, TaskState, Version};
 
 /// Enough for a few entries of the largest size, and the sled segments that they need.
@@ -55,9 +55,13 @@ impl WriteClass {
             Change::Delete { .. } => false,
         };
         let creates = |change: &Change| matches!(change, Change::Put { replaces, .. } if *replaces == Version::default());
-        if batch.by == Actor::Operator && batch.changes.iter().any(is_addition) {
+        // A write keeps its class with its audit record, and with the policy that it renews for a quota.
+        let is_incidental = |change: &Change| matches!(change.key(), Key::AuditRecord | Key::StackPolicy(_));
+        let changes =
+            || batch.changes.iter().enumerate().filter(|(at, change)| *at == 0 || !is_incidental(change)).map(|(_, change)| change);
+        if batch.by == Actor::Operator && changes().any(is_addition) {
             Self::Addition
-        } else if batch.changes.is_empty() || (batch.changes.iter().any(is_removal) && !batch.changes.iter().any(creates)) {
+        } else if batch.changes.is_empty() || (changes().any(is_removal) && !changes().any(creates)) {
             // The planner may have to store an empty batch before it plans removals.
             Self::Removal
         } else {

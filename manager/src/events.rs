@@ -36,6 +36,9 @@ pub struct ClusterEvent {
     /// Nanoseconds since the Unix epoch.
     #[serde(rename = "timeNano")]
     pub time_nano: i64,
+    /// The stack of the object. It decides which users see the event.
+    #[serde(skip)]
+    pub stack: Option<String>,
 }
 
 /// The object of an event. Events are recorded often and read rarely, so the attribute map is built on demand.
@@ -165,7 +168,9 @@ impl EventReader {
 #[must_use]
 pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     let kind = kind(change.key)?;
-    let (id, name) = change.new.as_ref().or(change.old.as_ref()).and_then(id_and_name)?;
+    let object = change.new.as_ref().or(change.old.as_ref())?;
+    let (id, name) = id_and_name(object)?;
+    let stack = object.stack().map(str::to_owned);
     let mut changed = Vec::new();
     let (action, time) = match (&change.old, &change.new) {
         // A network is stored for some time after its removal.
@@ -182,7 +187,7 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
     };
     let time_nano = time.as_nanos();
     let actor = Actor { id, name, changed };
-    Some(ClusterEvent { kind, action, actor, scope: "swarm", time: time_nano.div_euclid(1_000_000_000), time_nano })
+    Some(ClusterEvent { kind, action, actor, scope: "swarm", time: time_nano.div_euclid(1_000_000_000), time_nano, stack })
 }
 
 fn kind(key: Key) -> Option<&'static str> {
@@ -192,7 +197,7 @@ fn kind(key: Key) -> Option<&'static str> {
         Key::Network(_) => Some("network"),
         Key::Secret(_) => Some("secret"),
         Key::Config(_) => Some("config"),
-        Key::Cluster | Key::Task(_) | Key::Spec(_) | Key::Certificate(_) => None,
+        Key::Cluster | Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::User(_) | Key::StackPolicy(_) | Key::AuditRecord => None,
     }
 }
 
@@ -206,7 +211,7 @@ fn id_and_name(object: &Object) -> Option<(String, String)> {
         Object::Network(network) => Some((network.id.to_string(), network.spec.name.clone())),
         Object::Secret(secret) => Some((secret.id.to_string(), secret.spec.name.clone())),
         Object::Config(config) => Some((config.id.to_string(), config.spec.name.clone())),
-        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) => None,
+        _ => None,
     }
 }
 
@@ -218,7 +223,7 @@ fn timestamps(object: &Object) -> (Timestamp, Timestamp) {
         Object::Network(network) => (network.created_at, network.created_at),
         Object::Secret(secret) => (secret.created_at, secret.updated_at),
         Object::Config(config) => (config.created_at, config.updated_at),
-        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) => Default::default(),
+        _ => Default::default(),
     }
 }
 
@@ -264,7 +269,7 @@ mod tests {
 
     fn event(n: i64) -> ClusterEvent {
         let actor = Actor { id: n.to_string(), name: String::new(), changed: Vec::new() };
-        ClusterEvent { kind: "node", action: "update", actor, scope: "swarm", time: n, time_nano: n * 1_000_000_000 }
+        ClusterEvent { kind: "node", action: "update", actor, scope: "swarm", time: n, time_nano: n * 1_000_000_000, stack: None }
     }
 
     #[tokio::test]

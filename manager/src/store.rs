@@ -33,9 +33,9 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Secrets and configs affect neither scheduling nor membership.
+    /// Secrets, configs and audit records affect neither scheduling nor membership.
     fn changes_only_payloads(&self) -> bool {
-        !self.replaced && self.events.iter().all(|event| matches!(event.key, Key::Secret(_) | Key::Config(_)))
+        !self.replaced && self.events.iter().all(|event| matches!(event.key, Key::Secret(_) | Key::Config(_) | Key::AuditRecord))
     }
 }
 

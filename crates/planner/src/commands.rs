@@ -37,6 +37,7 @@ pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) ->
         previous: None,
         update: None,
         rollout: None,
+        updated_by: String::new(),
         job: None,
     };
     let service = Service { job: next_iteration(&service, now), ..service };

@@ -1,6 +1,7 @@
 //! Names the client on whose behalf a request runs.
 
 use std::sync::Arc;
+use swarm_types::{CredentialId, TaskId, UserId};
 
 /// The subject of a certificate may be longer. The rest is cut off in the header.
 const HEADER_CHARS_MAX: usize = 256;
@@ -32,5 +33,40 @@ impl Caller {
     #[must_use]
     pub fn to_header(&self) -> String {
         self.name.escape_default().take(HEADER_CHARS_MAX).collect()
+    }
+}
+
+/// What the client of a request has proved to a listener. It carries no rights, because the state decides them on each request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Subject {
+    /// A client of an agent's socket or of the manager's private socket.
+    Local,
+    User(UserId, CredentialId),
+    /// A task with a service account.
+    Task(TaskId),
+    Anonymous,
+}
+
+impl Subject {
+    /// Reads [`SUBJECT`](crate::headers::SUBJECT), which the local sockets omit.
+    #[must_use]
+    pub fn from_header(value: Option<&[u8]>) -> Self {
+        let parse = |value| match str::from_utf8(value).ok()?.split(' ').collect::<Vec<_>>()[..] {
+            ["local"] => Some(Self::Local),
+            ["user", user, credential] => Some(Self::User(user.parse().ok()?, credential.parse().ok()?)),
+            ["task", task] => task.parse().ok().map(Self::Task),
+            _ => None,
+        };
+        value.map_or(Self::Local, |value| parse(value).unwrap_or(Self::Anonymous))
+    }
+
+    #[must_use]
+    pub fn to_header(self) -> String {
+        match self {
+            Self::Local => "local".to_owned(),
+            Self::User(user, credential) => format!("user {user} {credential}"),
+            Self::Task(task) => format!("task {task}"),
+            Self::Anonymous => "anonymous".to_owned(),
+        }
     }
 }

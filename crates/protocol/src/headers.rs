@@ -4,6 +4,8 @@
 pub const API_VERSION: &str = "x-swarm-api-version";
 /// Request: the [`Caller`](crate::Caller). The agent sets it, and drops the header of a client.
 pub const CALLER: &str = "x-swarm-caller";
+/// Request: the [`Subject`](crate::Subject). Only a manager sets it.
+pub const SUBJECT: &str = "x-swarm-subject";
 /// Request: the encoded credentials for a registry, as Docker clients send them.
 pub const REGISTRY_AUTH: &str = "x-registry-auth";
 /// Request: an encoded query that is too long for a URI in hyper.

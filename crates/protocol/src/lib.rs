@@ -30,7 +30,7 @@ mod shared_delta;
 pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
 pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
 pub use ca::*;
-pub use caller::Caller;
+pub use caller::{Caller, Subject};
 pub use control::*;
 pub use dispatch::*;
 pub use error::*;

@@ -26,8 +26,11 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: Vec<Batch>) -> ApplyOutcome {
         let mut applied = ApplyOutcome::default();
         for batch in entry {
-            // A single put is checked before it is stored, so it needs no copy for a rollback.
-            let before = if matches!(batch.changes[..], [Change::Put { .. }]) { None } else { Some(self.clone()) };
+            // A single put is checked before it is stored, and a new audit record never conflicts. They need no copy for a rollback.
+            let is_record =
+                |change: &Change| matches!(change, Change::Put { replaces: Version { index: 0 }, object: Object::AuditRecord(_) });
+            let is_atomic = matches!(&batch.changes[..], [Change::Put { .. }, rest @ ..] if rest.iter().all(is_record));
+            let before = if is_atomic { None } else { Some(self.clone()) };
             let events_before = applied.events.len();
             match self.apply_batch(index, batch, &mut applied) {
                 Ok(()) => applied.results.push(Ok(Version { index })),
@@ -63,7 +66,10 @@ impl State {
                     if self.store_allocator_hints(&object) {
                         continue;
                     }
-                    let new = with_version(object, index);
+                    let mut new = with_version(object, index);
+                    if let Object::AuditRecord(record) = &mut new {
+                        Arc::make_mut(record).sequence = self.access.audit_log.last_sequence() + 1;
+                    }
                     (key, self.put(new.clone()), Some(new))
                 }
                 Change::Delete { replaces, key } => {
@@ -144,7 +150,9 @@ impl State {
             Object::Secret(secret) => require_free_name(self.secrets.name_holder(secret).map(Key::Secret)),
             Object::Config(config) => require_free_name(self.configs.name_holder(config).map(Key::Config)),
             Object::Certificate(certificate) => require_free_name(self.certificates.name_holder(certificate).map(Key::Certificate)),
-            Object::Cluster(_) | Object::Node(_) | Object::Spec(_) => Ok(()),
+            Object::User(user) => require_free_name(self.access.users.name_holder(user).map(Key::User)),
+            Object::StackPolicy(policy) => require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy)),
+            Object::Cluster(_) | Object::Node(_) | Object::Spec(_) | Object::AuditRecord(_) => Ok(()),
         }
     }
 
@@ -176,49 +184,34 @@ fn require_free_name(holder: Option<Key>) -> Result<(), Conflict> {
 }
 
 /// Sets the object's version to the log index.
-fn with_version(object: Object, index: u64) -> Object {
+fn with_version(mut object: Object, index: u64) -> Object {
     let version = Version { index };
-    match object {
-        Object::Cluster(mut c) => {
-            let cluster = Arc::make_mut(&mut c);
+    match &mut object {
+        Object::Cluster(cluster) => {
+            let cluster = Arc::make_mut(cluster);
             cluster.api.version = version;
             stamp_spec(&mut cluster.spec_version, version);
-            Object::Cluster(c)
         }
-        Object::Node(mut n) => {
-            let node = Arc::make_mut(&mut n);
+        Object::Node(node) => {
+            let node = Arc::make_mut(node);
             node.api.version = version;
             stamp_spec(&mut node.spec_version, version);
-            Object::Node(n)
         }
-        Object::Service(mut s) => {
-            let service = Arc::make_mut(&mut s);
+        Object::Service(service) => {
+            let service = Arc::make_mut(service);
             service.version = version;
             stamp_spec(&mut service.spec_version, version);
-            Object::Service(s)
         }
-        Object::Task(mut t) => {
-            Arc::make_mut(&mut t).version = version;
-            Object::Task(t)
-        }
-        Object::Network(mut n) => {
-            Arc::make_mut(&mut n).version = version;
-            Object::Network(n)
-        }
-        Object::Spec(s) => Object::Spec(s),
-        Object::Secret(mut s) => {
-            Arc::make_mut(&mut s).version = version;
-            Object::Secret(s)
-        }
-        Object::Config(mut c) => {
-            Arc::make_mut(&mut c).version = version;
-            Object::Config(c)
-        }
-        Object::Certificate(mut c) => {
-            Arc::make_mut(&mut c).version = version;
-            Object::Certificate(c)
-        }
+        Object::Task(task) => Arc::make_mut(task).version = version,
+        Object::Network(network) => Arc::make_mut(network).version = version,
+        Object::Secret(secret) => Arc::make_mut(secret).version = version,
+        Object::Config(config) => Arc::make_mut(config).version = version,
+        Object::Certificate(certificate) => Arc::make_mut(certificate).version = version,
+        Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
+        Object::User(user) => Arc::make_mut(user).api.version = version,
+        Object::Spec(_) | Object::AuditRecord(_) => {}
     }
+    object
 }
 
 /// A change of the spec is marked by a zero `spec_version`.

@@ -1,11 +1,12 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{Certificate, Cluster, Network, Node, Service, Task};
+use crate::{Certificate, Cluster, Network, Node, Service, Task, User};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
     Actor, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId,
-    TaskId, TaskState, Version,
+    StackPolicyId, TaskId, TaskState, UserId, Version,
+    access::{AuditRecord, StackPolicy, stack_of},
 };
 
 /// One log entry. Each batch succeeds or fails on its own.
@@ -49,6 +50,10 @@ pub enum Object {
     Secret(Arc<Secret>),
     Config(Arc<Config>),
     Certificate(Arc<Certificate>),
+    User(Arc<User>),
+    StackPolicy(Arc<StackPolicy>),
+    /// Can only be created. Applying sets its sequence number.
+    AuditRecord(Arc<AuditRecord>),
 }
 
 /// Identifies an object.
@@ -63,6 +68,10 @@ pub enum Key {
     Secret(SecretId),
     Config(ConfigId),
     Certificate(CertificateId),
+    User(UserId),
+    StackPolicy(StackPolicyId),
+    /// The next record of the audit log. It never exists, so records never conflict.
+    AuditRecord,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -76,6 +85,9 @@ pub enum Table {
     Secrets,
     Configs,
     Certificates,
+    Users,
+    StackPolicies,
+    AuditLog,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -125,6 +137,9 @@ impl Object {
             Self::Secret(s) => Key::Secret(s.id),
             Self::Config(c) => Key::Config(c.id),
             Self::Certificate(c) => Key::Certificate(c.id),
+            Self::User(u) => Key::User(u.api.id),
+            Self::StackPolicy(p) => Key::StackPolicy(p.id),
+            Self::AuditRecord(_) => Key::AuditRecord,
         }
     }
 
@@ -135,11 +150,25 @@ impl Object {
             Self::Node(n) => n.api.version,
             Self::Service(s) => s.version,
             Self::Task(t) => t.version,
-            Self::Spec(_) => Version::default(),
+            Self::Spec(_) | Self::AuditRecord(_) => Version::default(),
             Self::Network(n) => n.version,
             Self::Secret(s) => s.version,
             Self::Config(c) => c.version,
             Self::Certificate(c) => c.version,
+            Self::User(u) => u.api.version,
+            Self::StackPolicy(p) => p.version,
+        }
+    }
+
+    /// Returns the stack that owns a service, a network, a secret or a config.
+    #[must_use]
+    pub fn stack(&self) -> Option<&str> {
+        match self {
+            Self::Service(service) => stack_of(&service.current.spec.labels),
+            Self::Network(network) => stack_of(&network.spec.labels),
+            Self::Secret(secret) => stack_of(&secret.spec.labels),
+            Self::Config(config) => stack_of(&config.spec.labels),
+            _ => None,
         }
     }
 
@@ -172,6 +201,9 @@ impl Key {
             Self::Secret(_) => Table::Secrets,
             Self::Config(_) => Table::Configs,
             Self::Certificate(_) => Table::Certificates,
+            Self::User(_) => Table::Users,
+            Self::StackPolicy(_) => Table::StackPolicies,
+            Self::AuditRecord => Table::AuditLog,
         }
     }
 }
@@ -188,12 +220,23 @@ impl Table {
             | Self::Networks
             | Self::Secrets
             | Self::Configs
-            | Self::Certificates => Release::FIRST,
+            | Self::Certificates
+            | Self::Users
+            | Self::StackPolicies
+            | Self::AuditLog => Release::FIRST,
         }
     }
 }
 
 impl Change {
+    #[must_use]
+    pub fn key(&self) -> Key {
+        match self {
+            Self::Put { object, .. } => object.key(),
+            Self::Delete { key, .. } => *key,
+        }
+    }
+
     #[must_use]
     pub fn create(object: Object) -> Self {
         Self::Put { replaces: Version::default(), object }

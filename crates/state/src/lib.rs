@@ -11,7 +11,9 @@
 //!
 //! The crate has no clock, randomness or I/O.
 
+mod access;
 pub mod apply;
+mod audit_log;
 mod certificate;
 pub mod change;
 mod claims;
@@ -28,7 +30,9 @@ pub mod tables;
 mod task_table;
 pub mod view;
 
+pub use access::{AccessTables, User};
 pub use apply::{ApplyOutcome, Event};
+pub use audit_log::AuditLog;
 pub use certificate::*;
 pub use change::{Batch, Change, Conflict, Entry, Guard, Key, Object, Table};
 pub use id_map::{IdHasher, IdMap};

@@ -57,6 +57,9 @@ pub struct Cluster {
     pub route_ca: Option<KeyedChain>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme_account: Option<AcmeAccount>,
+    /// The CA for users and for the API port. It is apart from the root CA, so that no user can pose as a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_ca: Option<KeyedChain>,
 }
 
 /// A manager of a newer epoch of the same cluster.
@@ -122,6 +125,7 @@ impl Cluster {
             min_release: None,
             route_ca: None,
             acme_account: None,
+            user_ca: None,
         }
     }
 
@@ -210,6 +214,9 @@ pub struct Service {
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
+    /// The client that last changed the spec. Empty if the audit log was off.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub updated_by: String,
 }
 
 impl Service {

@@ -34,10 +34,7 @@ impl Requirement {
             Guard::At(key, _) => key.table(),
             Guard::Unchanged(table, _) => *table,
         });
-        let changed = batch.changes.iter().map(|change| match change {
-            Change::Put { object, .. } => object.key().table(),
-            Change::Delete { key, .. } => key.table(),
-        });
+        let changed = batch.changes.iter().map(|change| change.key().table());
         let tables = guarded.chain(changed).map(|table| Self { release: table.since(), feature: Feature::Table(table) });
         let services = batch.changes.iter().filter_map(|change| match change {
             Change::Put { object: Object::Service(service), .. } => Some(service),

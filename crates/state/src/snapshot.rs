@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{NewerState, Object, State};
+use crate::{AccessTables, NewerState, Object, State};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -52,6 +52,7 @@ impl State {
             secrets,
             configs,
             certificates,
+            access: AccessTables { users, policies, audit_log, stack_objects: _ },
             specs,
             networks,
             nodes,
@@ -62,11 +63,15 @@ impl State {
             addresses: _,
             spec_uses: _,
         } = self;
+        let records = audit_log.after(0);
         let sections = [
             Section::new(cluster.iter().len(), cluster.iter(), Object::Cluster),
             Section::new(secrets.rows.len(), secrets.rows.values(), Object::Secret),
             Section::new(configs.rows.len(), configs.rows.values(), Object::Config),
             Section::new(certificates.len(), certificates.values(), Object::Certificate),
+            Section::new(users.len(), users.values(), Object::User),
+            Section::new(policies.len(), policies.values(), Object::StackPolicy),
+            Section::new(records.len(), records.into_iter(), Object::AuditRecord),
             Section::new(specs.len(), specs.values(), Object::Spec),
             Section::new(networks.len(), networks.values(), Object::Network),
             Section::new(nodes.len(), nodes.values(), Object::Node),

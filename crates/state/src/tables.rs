@@ -3,13 +3,13 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    Certificate, Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable,
+    AccessTables, Certificate, Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable,
     payload_table::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
-    Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
+    Config, ConfigId, Labels, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
 };
 
 /// The replicated state at one log index. A clone costs a few reference counts.
@@ -29,6 +29,7 @@ pub struct State {
     pub(crate) configs: PayloadTable<ConfigId>,
     pub(crate) networks: NamedTable<Network>,
     pub(crate) certificates: NamedTable<Certificate>,
+    pub(crate) access: AccessTables,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
@@ -249,6 +250,26 @@ impl State {
         self.certificates.values()
     }
 
+    /// Returns the users, the policies of stacks and the audit log.
+    #[must_use]
+    pub fn access(&self) -> &AccessTables {
+        &self.access
+    }
+
+    /// Returns the services, networks, secrets and configs of a stack, including removed networks.
+    pub fn stack_objects(&self, stack: &str) -> impl Iterator<Item = Object> {
+        self.access.stack_keys(stack).filter_map(|key| self.get(key)).filter(move |object| object.stack() == Some(stack))
+    }
+
+    /// Returns the labels that name the stack of a task: those of its service, or those in its template once the service is removed.
+    #[must_use]
+    pub fn task_owner_labels(&self, task: &Task) -> Option<&Labels> {
+        match self.service(task.service_id?) {
+            Some(service) => Some(&service.current.spec.labels),
+            None => Some(&self.spec(task.spec)?.service_labels),
+        }
+    }
+
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Object> {
         match key {
@@ -261,6 +282,9 @@ impl State {
             Key::Secret(id) => self.secrets.rows.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
+            Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
+            Key::StackPolicy(id) => self.access.policies.get(&id).cloned().map(Object::StackPolicy),
+            Key::AuditRecord => None,
         }
     }
 
@@ -272,6 +296,12 @@ impl State {
 
     /// Stores an object, updates the indexes and returns the replaced object. The caller has checked the change.
     pub(crate) fn put(&mut self, object: Object) -> Option<Object> {
+        let old = self.put_into_table(object.clone());
+        self.access.index_stack(object.key(), old.as_ref(), Some(&object));
+        old
+    }
+
+    fn put_into_table(&mut self, object: Object) -> Option<Object> {
         match object {
             Object::Cluster(new) => self.cluster.replace(new).map(Object::Cluster),
             Object::Node(new) => {
@@ -286,6 +316,12 @@ impl State {
             Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
             Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
+            Object::User(new) => self.access.users.insert(new).map(Object::User),
+            Object::StackPolicy(new) => self.access.policies.insert(new).map(Object::StackPolicy),
+            Object::AuditRecord(new) => {
+                self.access.audit_log.append(new);
+                None
+            }
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
                 self.use_service_specs(&new, 1);
@@ -316,6 +352,12 @@ impl State {
 
     /// Deletes an object and returns it. The caller has checked the change.
     pub(crate) fn delete(&mut self, key: Key) -> Option<Object> {
+        let old = self.delete_from_table(key);
+        self.access.index_stack(key, old.as_ref(), None);
+        old
+    }
+
+    fn delete_from_table(&mut self, key: Key) -> Option<Object> {
         match key {
             Key::Cluster => self.cluster.take().map(Object::Cluster),
             Key::Node(id) => {
@@ -327,6 +369,9 @@ impl State {
             Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
             Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
+            Key::User(id) => self.access.users.remove(&id).map(Object::User),
+            Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
+            Key::AuditRecord => None,
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);

@@ -20,6 +20,7 @@ impl Service {
             update_status: self.update.clone(),
             service_status: None,
             job_status: self.job,
+            updated_by: self.updated_by.clone(),
         }
     }
 }

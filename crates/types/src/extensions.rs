@@ -2,13 +2,18 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
-use crate::{Labels, ROUTE_LABEL, Release};
+use crate::{
+    Labels, ROUTE_LABEL, Release,
+    access::{API_LABEL, ServiceAccount},
+};
 
 /// The settings in the labels of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extensions {
     /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
     pub min_release: Option<Release>,
+    /// The rights of the socket that each task gets.
+    pub service_account: Option<ServiceAccount>,
 }
 
 struct Label {
@@ -27,6 +32,12 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a release such as 0.1",
         parse: |extensions, value| Release::parse(value).map(|release| extensions.min_release = Some(release)),
+    },
+    Label {
+        name: API_LABEL,
+        since: Release::FIRST,
+        expected: "viewer, operator or deployer, optionally followed by :cluster",
+        parse: |extensions, value| ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account)),
     },
     route_label(ROUTE_LABEL),
     route_label("swarm.route.middlewares"),

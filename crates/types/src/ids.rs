@@ -117,6 +117,12 @@ id!(/// A config.
     ConfigId);
 id!(/// The certificates of one name of the reverse proxy.
     CertificateId);
+id!(/// A user of the API port.
+    UserId);
+id!(/// One certificate or token of a user.
+    CredentialId);
+id!(/// The grants and the quota of one stack name.
+    StackPolicyId);
 id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.

@@ -20,6 +20,7 @@ mod release;
 pub mod text_enum;
 pub mod time;
 
+pub mod access;
 pub mod capabilities;
 pub mod limits;
 mod objects;

@@ -1,12 +1,15 @@
 //! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
-use super::ApiError;
+use super::{ApiError, Context, audit, request::ApiRequest};
 use crate::{
     epochs,
     store::{ProposeError, ReadError, Store},
 };
 use std::sync::Arc;
-use swarm_state::{Batch, Change, Cluster, Guard, State};
+use swarm_access::{Denial, View};
+use swarm_planner::NetworkInUse;
+use swarm_protocol::Subject;
+use swarm_state::{Batch, Change, Cluster, Guard, Key, Object, State};
 use swarm_types::Actor;
 
 /// After this many conflicts, the write fails with "update out of sequence". Each conflict means that another write succeeded.
@@ -19,12 +22,14 @@ pub(super) struct WritePlan<T> {
     pub(super) guards: Vec<Guard>,
     pub(super) changes: Vec<Change>,
     pub(super) output: T,
+    /// Describes the write in the audit log. Empty for the default.
+    pub(super) detail: String,
 }
 
 impl<T> WritePlan<T> {
     /// Returns an operator's write without guards.
     pub(super) fn new(changes: Vec<Change>, output: T) -> Self {
-        Self { by: Actor::Operator, guards: Vec::new(), changes, output }
+        Self { by: Actor::Operator, guards: Vec::new(), changes, output, detail: String::new() }
     }
 }
 
@@ -32,12 +37,27 @@ impl<T> WritePlan<T> {
 ///
 /// The first plan uses the local state. A rejection is confirmed on a linearizable state: a deposed leader that has not noticed yet may
 /// lack the requested object.
-pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) -> Result<WritePlan<T>, ApiError>) -> Result<T, ApiError> {
-    let mut plan_write = |state: &State| require_writable(state).and_then(|()| plan_write(state));
-    let mut state = store.state();
+pub(super) async fn commit<T>(
+    context: &Context,
+    request: &ApiRequest,
+    mut plan_write: impl FnMut(&View) -> Result<WritePlan<T>, ApiError>,
+) -> Result<T, ApiError> {
+    let store = &context.store;
+    let mut plan_write = |state: State| {
+        require_writable(&state)?;
+        let view = request.authorize(state)?;
+        let mut plan = plan_write(&view).map_err(|error| hide_other_stacks(&view, error))?;
+        check_ownership(&view, &plan.changes)?;
+        // No write of a user follows the removal of its rights in the log.
+        if let Subject::User(id, _) = request.subject {
+            plan.guards.extend(view.state.version(Key::User(id)).map(|version| Guard::At(Key::User(id), version)));
+        }
+        audit::add_record(&view, request, &mut plan.changes, std::mem::take(&mut plan.detail));
+        Ok::<_, ApiError>(plan)
+    };
     for _ in 0..ATTEMPTS_MAX {
-        let plan = match plan_write(&state) {
-            Err(_) => plan_write(&linearizable_state(store).await?)?,
+        let plan = match plan_write(store.state()) {
+            Err(_) => plan_write(linearizable_state(store).await?)?,
             Ok(plan) => plan,
         };
         if plan.changes.is_empty() {
@@ -48,7 +68,6 @@ pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) 
             Ok(_) => return Ok(plan.output),
             Err(ProposeError::Conflict(conflict)) => {
                 tracing::debug!(%conflict, "a write conflicted; planning it again");
-                state = store.state();
             }
             Err(ProposeError::NotLeader(_)) => return Err(ApiError::NotLeading),
             Err(ProposeError::Unconfirmed) => return Err(ApiError::Unconfirmed),
@@ -59,6 +78,50 @@ pub(super) async fn commit<T>(store: &Store, mut plan_write: impl FnMut(&State) 
         }
     }
     Err(ApiError::OutOfSequence)
+}
+
+/// Rejects a change of an object that the client sees and does not own, such as a granted network. Objects without a stack are the admins'.
+fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Denial> {
+    let View { state, principal } = view;
+    if principal.is_cluster_admin() {
+        return Ok(());
+    }
+    for change in
+        changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_)))
+    {
+        let old = state.get(change.key());
+        let new = if let Change::Put { object, .. } = change { Some(object) } else { None };
+        // An operator of the whole cluster scales and restarts every service. Admission rejects any other update without a stack.
+        let needs_stack = !matches!((&old, new), (Some(_), Some(Object::Service(_))));
+        let is_owned = |object: &Object| principal.rights.covers(object.stack()) && (object.stack().is_some() || !needs_stack);
+        if !old.iter().chain(new).all(is_owned) {
+            return Err(Denial(format!(
+                "the object belongs to no stack of {principal}, so only its owner or an admin of the cluster may change it"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the errors that name an object which the client must not see.
+fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
+    let state = &view.state;
+    let hides = |service: Option<&Arc<_>>| service.is_none_or(|service| !view.shows_service(service));
+    let object = match &error {
+        _ if view.principal.rights.cluster => return error,
+        ApiError::PortInUse(holder) if hides(state.service(holder.id)) => format!("port '{}'", holder.port),
+        ApiError::NetworkInUse(NetworkInUse::Service(_, id) | NetworkInUse::Ingress(id)) if hides(state.service(*id)) => {
+            "the network".to_owned()
+        }
+        ApiError::NetworkInUse(NetworkInUse::Task(_, id)) if state.task(*id).is_none_or(|task| !view.shows_task(task)) => {
+            "the network".to_owned()
+        }
+        ApiError::PayloadInUse { kind, name, services } if services.iter().any(|name| hides(state.service_named(name))) => {
+            format!("{kind} '{name}'")
+        }
+        _ => return error,
+    };
+    ApiError::InUseElsewhere(object)
 }
 
 fn require_writable(state: &State) -> Result<(), ApiError> {

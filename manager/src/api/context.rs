@@ -1,5 +1,6 @@
 //! Holds the dependencies that all API handlers share.
 
+use super::audit::RefusalLimiter;
 use crate::{
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
@@ -54,6 +55,7 @@ pub struct Context {
     pub(super) networks_lock: Arc<Mutex<()>>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
+    pub(super) refusals: Arc<RefusalLimiter>,
     pub(super) external: ExternalCaClient,
     pub(super) renewal_window: RenewalWindow,
     pub(super) clock_fault: Arc<dyn Fn() -> Option<ClockFault> + Send + Sync>,
@@ -73,6 +75,7 @@ impl Context {
             networks_lock,
             events,
             logs,
+            refusals: Arc::default(),
             external,
             renewal_window: RenewalWindow::default(),
             clock_fault: Arc::new(|| None),

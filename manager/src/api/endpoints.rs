@@ -4,94 +4,100 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    handlers::{backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks},
+    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks},
     request::ApiRequest,
     status::ApiResult,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
-use Permission::{LocalSocket, Managers};
+use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
+use swarm_access::View;
 use swarm_engine_api::decode_path;
-use swarm_state::State;
-use swarm_types::{ApiVersion, ConfigId, SecretId};
+use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
-const ENDPOINTS: &[Endpoint] = &[
-    endpoint("GET", "/swarm", Managers, Read(swarm::inspect)),
-    endpoint("GET", "/swarm/unlockkey", Managers, Read(swarm::unlock_key)),
-    endpoint("GET", "/swarm/networks/diagnose", Managers, FanOutRead(|c, r, s| diagnose::networks(c, r, s).boxed())),
-    endpoint("GET", "/swarm/doctor", Managers, LeaderFanOutRead(|c, _, s| doctor::check_cluster(c, s).boxed())),
-    endpoint("GET", "/swarm/routes", Managers, Read(routes::list)),
-    endpoint("POST", "/swarm/update", Managers, Write(|c, r| swarm::update(c, r).boxed())),
-    endpoint("POST", "/swarm/renew-expired", LocalSocket, Stream(swarm::renew_expired)),
-    endpoint("POST", "/swarm/backup", LocalSocket, Read(backup::stream)),
-    endpoint("POST", "/swarm/backup/saved", Managers, Write(|c, _| backup::record_saved(c).boxed())),
-    endpoint("GET", "/events", Managers, Stream(events::stream)),
-    endpoint("GET", "/nodes", Managers, LeaderRead(nodes::list)),
-    endpoint("GET", "/nodes/{id}", Managers, LeaderRead(nodes::inspect)),
-    endpoint("POST", "/nodes/{id}/update", Managers, Write(|c, r| nodes::update(c, r).boxed())),
-    endpoint("DELETE", "/nodes/{id}", Managers, Write(|c, r| nodes::remove(c, r).boxed())),
-    endpoint("GET", "/services", Managers, Read(services::list)),
-    endpoint("GET", "/services/{id}", Managers, Read(services::inspect)),
-    endpoint("GET", "/services/{id}/logs", Managers, Read(logs::service_logs)),
-    endpoint("POST", "/services/create", Managers, Write(|c, r| services::create(c, r).boxed())),
-    endpoint("POST", "/services/{id}/update", Managers, Write(|c, r| services::update(c, r).boxed())),
-    endpoint("DELETE", "/services/{id}", Managers, Write(|c, r| services::remove(c, r).boxed())),
-    endpoint("GET", "/tasks", Managers, Read(tasks::list)),
-    endpoint("GET", "/tasks/{id}", Managers, Read(tasks::inspect)),
-    endpoint("GET", "/tasks/{id}/logs", Managers, Read(logs::task_logs)),
-    endpoint("GET", "/networks", Managers, Read(networks::list)),
-    endpoint("GET", "/networks/{id}", Managers, Read(networks::inspect)),
-    endpoint("POST", "/networks/create", Managers, Write(|c, r| networks::create(c, r).boxed())),
-    endpoint("POST", "/networks/prune", Managers, Write(|c, r| networks::prune(c, r).boxed())),
-    endpoint("DELETE", "/networks/{id}", Managers, Write(|c, r| networks::remove(c, r).boxed())),
-    endpoint("GET", "/secrets", Managers, Read(payloads::list::<SecretId>)),
-    endpoint("GET", "/secrets/{id}", Managers, Read(payloads::inspect::<SecretId>)),
-    endpoint("POST", "/secrets/create", Managers, Write(|c, r| payloads::create::<SecretId>(c, r).boxed())),
-    endpoint("POST", "/secrets/{id}/update", Managers, Write(|c, r| payloads::update::<SecretId>(c, r).boxed())),
-    endpoint("DELETE", "/secrets/{id}", Managers, Write(|c, r| payloads::remove::<SecretId>(c, r).boxed())),
-    endpoint("GET", "/configs", Managers, Read(payloads::list::<ConfigId>)),
-    endpoint("GET", "/configs/{id}", Managers, Read(payloads::inspect::<ConfigId>)),
-    endpoint("POST", "/configs/create", Managers, Write(|c, r| payloads::create::<ConfigId>(c, r).boxed())),
-    endpoint("POST", "/configs/{id}/update", Managers, Write(|c, r| payloads::update::<ConfigId>(c, r).boxed())),
-    endpoint("DELETE", "/configs/{id}", Managers, Write(|c, r| payloads::remove::<ConfigId>(c, r).boxed())),
+pub(super) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    endpoint("GET", "/swarm", "swarm.inspect", Cluster, Read(swarm::inspect)),
+    endpoint("GET", "/swarm/unlockkey", "swarm.unlockkey", Cluster, Read(swarm::unlock_key)),
+    endpoint("GET", "/swarm/networks/diagnose", "network.diagnose", Cluster, FanOutRead(|c, r, v| diagnose::networks(c, r, v).boxed())),
+    endpoint("GET", "/swarm/doctor", "swarm.doctor", Cluster, LeaderFanOutRead(|c, _, v| doctor::check_cluster(c, &v.state).boxed())),
+    endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)),
+    endpoint("POST", "/swarm/update", "swarm.update", Cluster, Write(|c, r| swarm::update(c, r).boxed())),
+    endpoint("POST", "/swarm/renew-expired", "swarm.renew-expired", Cluster, Stream(swarm::renew_expired)).never_forwarded(),
+    endpoint("POST", "/swarm/backup", "backup.read", Cluster, Read(backup::stream)).never_forwarded(),
+    endpoint("POST", "/swarm/backup/saved", "backup.saved", Cluster, Write(|c, r| backup::record_saved(c, r).boxed())),
+    endpoint("GET", "/swarm/audit", "audit.list", Audit, Read(audit::list)),
+    endpoint("POST", AUDIT_RECORDS_PATH, "audit.append", Cluster, Write(|c, r| audit::append(c, r).boxed())),
+    endpoint("GET", "/events", "event.list", Right::Read, Stream(events::stream)),
+    endpoint("GET", "/nodes", "node.list", Right::Read, LeaderRead(nodes::list)),
+    endpoint("GET", "/nodes/{id}", "node.inspect", Right::Read, LeaderRead(nodes::inspect)),
+    endpoint("POST", "/nodes/{id}/update", "node.update", Cluster, Write(|c, r| nodes::update(c, r).boxed())),
+    endpoint("DELETE", "/nodes/{id}", "node.remove", Cluster, Write(|c, r| nodes::remove(c, r).boxed())),
+    endpoint("GET", "/services", "service.list", Right::Read, Read(services::list)),
+    endpoint("GET", "/services/{id}", "service.inspect", Right::Read, Read(services::inspect)),
+    endpoint("GET", "/services/{id}/logs", "service.logs", Logs, Read(logs::service_logs)),
+    endpoint("POST", "/services/create", "service.create", Deploy, Write(|c, r| services::create(c, r).boxed())),
+    endpoint("POST", "/services/{id}/update", "service.update", Scale, Write(|c, r| services::update(c, r).boxed())),
+    endpoint("DELETE", "/services/{id}", "service.remove", Deploy, Write(|c, r| services::remove(c, r).boxed())),
+    endpoint("GET", "/tasks", "task.list", Right::Read, Read(tasks::list)),
+    endpoint("GET", "/tasks/{id}", "task.inspect", Right::Read, Read(tasks::inspect)),
+    endpoint("GET", "/tasks/{id}/logs", "task.logs", Logs, Read(logs::task_logs)),
+    endpoint("GET", "/networks", "network.list", Right::Read, Read(networks::list)),
+    endpoint("GET", "/networks/{id}", "network.inspect", Right::Read, Read(networks::inspect)),
+    endpoint("POST", "/networks/create", "network.create", Deploy, Write(|c, r| networks::create(c, r).boxed())),
+    endpoint("POST", "/networks/prune", "network.prune", Cluster, Write(|c, r| networks::prune(c, r).boxed())),
+    endpoint("DELETE", "/networks/{id}", "network.remove", Deploy, Write(|c, r| networks::remove(c, r).boxed())),
+    endpoint("GET", "/secrets", "secret.list", Right::Read, Read(payloads::list::<SecretId>)),
+    endpoint("GET", "/secrets/{id}", "secret.inspect", Right::Read, Read(payloads::inspect::<SecretId>)),
+    endpoint("POST", "/secrets/create", "secret.create", Deploy, Write(|c, r| payloads::create::<SecretId>(c, r).boxed())),
+    endpoint("POST", "/secrets/{id}/update", "secret.update", Deploy, Write(|c, r| payloads::update::<SecretId>(c, r).boxed())),
+    endpoint("DELETE", "/secrets/{id}", "secret.remove", Deploy, Write(|c, r| payloads::remove::<SecretId>(c, r).boxed())),
+    endpoint("GET", "/configs", "config.list", Right::Read, Read(payloads::list::<ConfigId>)),
+    endpoint("GET", "/configs/{id}", "config.inspect", Configs, Read(payloads::inspect::<ConfigId>)),
+    endpoint("POST", "/configs/create", "config.create", Deploy, Write(|c, r| payloads::create::<ConfigId>(c, r).boxed())),
+    endpoint("POST", "/configs/{id}/update", "config.update", Deploy, Write(|c, r| payloads::update::<ConfigId>(c, r).boxed())),
+    endpoint("DELETE", "/configs/{id}", "config.remove", Deploy, Write(|c, r| payloads::remove::<ConfigId>(c, r).boxed())),
 ];
 
 pub(super) struct Endpoint {
-    method: &'static str,
-    path: &'static str,
-    pub(super) permission: Permission,
+    pub(super) method: &'static str,
+    pub(super) path: &'static str,
+    /// The name in the audit log.
+    pub(super) action: &'static str,
+    /// What every client needs. Admission may require more.
+    pub(super) right: Right,
     pub(super) handler: Handler,
+    /// Whether other managers may call it through the forwarding route of port 2377.
+    pub(super) accepts_forwarded: bool,
 }
 
-/// The callers of an endpoint.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Permission {
-    /// Clients of this manager's private socket.
-    LocalSocket,
-    /// Those clients, and other managers through the forwarding route of port 2377.
-    Managers,
+impl Endpoint {
+    const fn never_forwarded(self) -> Self {
+        Self { accepts_forwarded: false, ..self }
+    }
 }
 
 /// A handler function. The variant decides which manager runs it, and on which state.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
-    /// Runs on this manager, even without a leader.
-    Stream(fn(&Context, &ApiRequest) -> ApiResult),
+    /// Runs on this manager. A local client needs no leader.
+    Stream(fn(&Context, &ApiRequest, &View) -> ApiResult),
     /// Runs on this manager, on a linearizable state.
-    Read(fn(&Context, &ApiRequest, &State) -> ApiResult),
+    Read(fn(&Context, &ApiRequest, &View) -> ApiResult),
     /// Like `Read`, and also waits for responses from the nodes.
-    FanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a State) -> BoxFuture<'a, ApiResult>),
+    FanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a View) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader, on a linearizable state.
-    LeaderRead(fn(&Context, &ApiRequest, &State) -> ApiResult),
+    LeaderRead(fn(&Context, &ApiRequest, &View) -> ApiResult),
     /// Like `LeaderRead`, and also waits for responses from the nodes.
-    LeaderFanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a State) -> BoxFuture<'a, ApiResult>),
+    LeaderFanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a View) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader. It is never retried if it may have reached the leader.
     Write(for<'a> fn(&'a Context, &'a ApiRequest) -> BoxFuture<'a, ApiResult>),
 }
 
-const fn endpoint(method: &'static str, path: &'static str, permission: Permission, handler: Handler) -> Endpoint {
-    Endpoint { method, path, permission, handler }
+const fn endpoint(method: &'static str, path: &'static str, action: &'static str, right: Right, handler: Handler) -> Endpoint {
+    Endpoint { method, path, action, right, handler, accepts_forwarded: true }
 }
 
 /// Returns the matching endpoint, the path's `{id}` segment, and its version prefix.

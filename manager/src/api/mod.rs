@@ -4,6 +4,7 @@
 //! Invariants:
 //! - Every manager accepts requests. It forwards writes and node reads to the leader, over one hop. Other reads use the local state once
 //!   that includes every acknowledged write.
+//! - The manager that runs a request decides the rights of its client. A handler gets the state as that client sees it.
 //! - A write is stored only if the objects it depends on are unchanged. Otherwise it is planned again.
 //! - A rejected request stores nothing, and gets Docker's message and status (`status.rs`). Unimplemented features are rejected by name,
 //!   never ignored (`unsupported.rs`). A setting without effect causes a warning (`ineffective.rs`).
@@ -21,6 +22,7 @@ mod handlers;
 mod json_chunks;
 
 mod admission;
+mod audit;
 mod commit;
 mod ineffective;
 mod payload_kind;

@@ -3,12 +3,14 @@
 use serde::Serialize;
 use std::{fmt, sync::Arc};
 use swarm_state::{Object, State};
-use swarm_types::{Config, ConfigId, ContainerSpec, Payload, PayloadObject, PayloadSpec, Secret, SecretId};
+use swarm_types::{Config, ConfigId, ContainerSpec, PayloadObject, Secret, SecretId, access::GrantKind};
 
 /// Implemented by the id types of secrets and configs.
 pub(super) trait PayloadKind: Copy + Ord + Serialize + fmt::Display + 'static {
     /// The noun in error messages.
     const NOUN: &'static str;
+    /// Lets another stack use the object.
+    const GRANT: GrantKind;
     /// The exclusive limit for the data size.
     const BYTES_LIMIT: usize;
     /// Whether Docker's spec has the field `Driver`.
@@ -21,13 +23,12 @@ pub(super) trait PayloadKind: Copy + Ord + Serialize + fmt::Display + 'static {
     fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<PayloadObject<Self>>>;
     fn all(state: &State) -> impl Iterator<Item = &Arc<PayloadObject<Self>>>;
     fn into_object(object: Arc<PayloadObject<Self>>) -> Object;
-    /// Returns the object without secret data.
-    fn to_api(object: &Arc<PayloadObject<Self>>) -> Arc<PayloadObject<Self>>;
     fn is_used(self, container: &ContainerSpec) -> bool;
 }
 
 impl PayloadKind for SecretId {
     const NOUN: &'static str = "secret";
+    const GRANT: GrantKind = GrantKind::Secret;
     const BYTES_LIMIT: usize = 512_000;
     const HAS_DRIVER: bool = true;
     const FILTERS: &'static [&'static str] = &["id", "label", "name", "names"];
@@ -56,18 +57,6 @@ impl PayloadKind for SecretId {
         Object::Secret(object)
     }
 
-    fn to_api(object: &Arc<Secret>) -> Arc<Secret> {
-        let PayloadSpec { name, labels, data: _, driver, templating } = &object.spec;
-        let spec = PayloadSpec {
-            name: name.clone(),
-            labels: labels.clone(),
-            data: Payload::default(),
-            driver: driver.clone(),
-            templating: templating.clone(),
-        };
-        Arc::new(Secret { spec, id: object.id, version: object.version, created_at: object.created_at, updated_at: object.updated_at })
-    }
-
     fn is_used(self, container: &ContainerSpec) -> bool {
         container.secrets.iter().any(|reference| reference.secret_id == self.as_str())
     }
@@ -75,6 +64,7 @@ impl PayloadKind for SecretId {
 
 impl PayloadKind for ConfigId {
     const NOUN: &'static str = "config";
+    const GRANT: GrantKind = GrantKind::Config;
     const BYTES_LIMIT: usize = 1_024_000;
     const HAS_DRIVER: bool = false;
     const FILTERS: &'static [&'static str] = &["id", "label", "name"];
@@ -101,10 +91,6 @@ impl PayloadKind for ConfigId {
 
     fn into_object(object: Arc<Config>) -> Object {
         Object::Config(object)
-    }
-
-    fn to_api(object: &Arc<Config>) -> Arc<Config> {
-        Arc::clone(object)
     }
 
     fn is_used(self, container: &ContainerSpec) -> bool {

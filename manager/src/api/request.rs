@@ -1,15 +1,17 @@
 //! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
-use super::{ApiError, status::BodyError};
+use super::{ApiError, endpoints::Endpoint, status::BodyError};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
-use swarm_protocol::{Caller, headers};
-use swarm_types::{ApiVersion, limits::REQUEST_BYTES_MAX};
+use swarm_protocol::{Caller, Subject, headers};
+use swarm_state::State;
+use swarm_types::{ApiVersion, access::Right, limits::REQUEST_BYTES_MAX};
 
 /// The version of a request that names none: newer than any real one.
 pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
@@ -26,19 +28,36 @@ pub(super) struct ApiRequest {
     pub(super) query: Query,
     pub(super) version: ApiVersion,
     pub(super) caller: Caller,
+    pub(super) subject: Subject,
+    /// The name of the request in the audit log.
+    pub(super) action: &'static str,
+    right: Right,
     parts: Parts,
     body: Bytes,
 }
 
 impl ApiRequest {
-    pub(super) async fn read(request: Request<Body>, target: String, path_version: Option<ApiVersion>) -> Result<Self, ApiError> {
+    pub(super) async fn read(
+        request: Request<Body>,
+        endpoint: &Endpoint,
+        target: String,
+        path_version: Option<ApiVersion>,
+    ) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         let query = Query::parse(parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)));
         let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
         let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER));
         let body = read_bounded(body).await?;
-        Ok(Self { target, query, version, caller, parts, body })
+        let subject = Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
+        Ok(Self { target, query, version, caller, subject, action: endpoint.action, right: endpoint.right, parts, body })
+    }
+
+    /// Checks that the client has the endpoint's right in this state.
+    pub(super) fn authorize(&self, state: State) -> Result<View, ApiError> {
+        let principal = Principal::of(&state, self.subject, crate::now())?;
+        principal.require(self.right)?;
+        Ok(View { state, principal })
     }
 
     /// Decodes the body. Absent fields get zero values.

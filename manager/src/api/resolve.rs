@@ -1,8 +1,9 @@
-//! Resolves user input to an object: by id, then by name, then by id prefix.
+//! Resolves user input to an object: by id, then by name, then by id prefix. An object outside of the view does not exist.
 
 use super::payload_kind::PayloadKind;
 use std::sync::Arc;
-use swarm_state::{Network, Node, Service, State, Task};
+use swarm_access::View;
+use swarm_state::{Network, Node, Service, Task};
 use swarm_types::{NetworkId, NodeId, PayloadObject, ServiceId, TaskId};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -13,18 +14,21 @@ pub enum ResolveError {
     Ambiguous { kind: &'static str, input: String, found: usize },
 }
 
-pub(super) fn service<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Service>, ResolveError> {
+pub(super) fn service<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Service>, ResolveError> {
+    let state = &view.state;
     let exact = ServiceId::parse(input).ok().and_then(|id| state.service(id));
     // Uniqueness ignores case, but lookup does not.
     let named = || state.service_named(input).filter(|s| s.current.spec.name == input);
-    match exact.or_else(named) {
+    let is_shown = |object: &&Arc<_>| view.shows_service(object);
+    match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(service) => Ok(service),
-        None => single_match("service", input, state.services().filter(|s| s.id.as_str().starts_with(input))),
+        None => single_match("service", input, state.services().filter(|s| s.id.as_str().starts_with(input)).filter(is_shown)),
     }
 }
 
 /// A node's name is its hostname, which need not be unique.
-pub(super) fn node<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Node>, ResolveError> {
+pub(super) fn node<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Node>, ResolveError> {
+    let state = &view.state;
     if let Some(node) = NodeId::parse(input).ok().and_then(|id| state.node(id)) {
         return Ok(node);
     }
@@ -36,33 +40,39 @@ pub(super) fn node<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Node>, R
 }
 
 /// A task's name is `service.slot.id`.
-pub(super) fn task<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Task>, ResolveError> {
+pub(super) fn task<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Task>, ResolveError> {
+    let state = &view.state;
     let exact = TaskId::parse(input).ok().and_then(|id| state.task(id));
     let named = || {
         let id = TaskId::parse(input.rsplit('.').next()?).ok()?;
         state.task(id).filter(|t| state.spec(t.spec).is_some_and(|spec| t.full_name(spec) == input))
     };
-    match exact.or_else(named) {
+    let is_shown = |object: &&Arc<_>| view.shows_task(object);
+    match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(task) => Ok(task),
-        None => single_match("task", input, state.tasks().filter(|t| t.id.as_str().starts_with(input))),
+        None => single_match("task", input, state.tasks().filter(|t| t.id.as_str().starts_with(input)).filter(is_shown)),
     }
 }
 
-pub(super) fn network<'a>(state: &'a State, input: &str) -> Result<&'a Arc<Network>, ResolveError> {
+pub(super) fn network<'a>(view: &'a View, input: &str) -> Result<&'a Arc<Network>, ResolveError> {
+    let state = &view.state;
     let exact = NetworkId::parse(input).ok().and_then(|id| state.live_network(id));
     let named = || state.network_named(input).filter(|n| n.spec.name == input);
-    match exact.or_else(named) {
+    let is_shown = |object: &&Arc<_>| view.shows_network(object);
+    match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(network) => Ok(network),
-        None => single_match("network", input, state.live_networks().filter(|n| n.id.as_str().starts_with(input))),
+        None => single_match("network", input, state.live_networks().filter(|n| n.id.as_str().starts_with(input)).filter(is_shown)),
     }
 }
 
-pub(super) fn payload<'a, K: PayloadKind>(state: &'a State, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
+pub(super) fn payload<'a, K: PayloadKind>(view: &'a View, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
+    let state = &view.state;
     let exact = K::parse(input).and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
-    match exact.or_else(named) {
+    let is_shown = |object: &&Arc<PayloadObject<K>>| view.shows_payload(K::GRANT, &object.spec);
+    match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {
         Some(object) => Ok(object),
-        None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input))),
+        None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input)).filter(is_shown)),
     }
 }
 

@@ -8,6 +8,7 @@ use axum::{
 };
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
+use swarm_access::{Denial, InvalidCredential};
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
@@ -78,6 +79,13 @@ pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
 pub enum ApiError {
     #[error("page not found")]
     PageNotFound,
+    #[error(transparent)]
+    Unauthenticated(#[from] InvalidCredential),
+    #[error(transparent)]
+    Denied(#[from] Denial),
+    /// Replaces an error that would name the other service.
+    #[error("{0} is in use outside of your stacks")]
+    InUseElsewhere(String),
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
@@ -196,6 +204,8 @@ pub enum ApiError {
     NotLeading,
     #[error("the connection to the leader was lost, and it is not known whether the request was carried out: {0}")]
     LeaderLost(String),
+    #[error("the leader could not store the audit record (status {0}); `swarm doctor` shows the cause")]
+    AuditRecord(StatusCode),
     #[error("context deadline exceeded")]
     Deadline,
     /// The batch exceeds the size limit. Nothing was stored.
@@ -225,10 +235,13 @@ impl ApiError {
         };
         match self {
             Self::PageNotFound => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::Unauthenticated(_) => WireFormat::Plain(StatusCode::UNAUTHORIZED),
+            Self::Denied(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
+            Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
-            Self::NotReady => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
             Self::Body(_)
             | Self::Decode(_)
             | Self::Query(_)

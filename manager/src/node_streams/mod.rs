@@ -171,7 +171,7 @@ impl NodeStreams {
         actor.changed.iter_mut().map(|(_, value)| value).chain([&mut actor.id, &mut actor.name]).for_each(truncate_status_text);
         let time_nano = crate::now().as_nanos();
         let time = time_nano.div_euclid(1_000_000_000);
-        self.events.add([ClusterEvent { kind, action: "remote_access", actor, scope: "swarm", time, time_nano }]);
+        self.events.add([ClusterEvent { kind, action: "remote_access", actor, scope: "swarm", time, time_nano, stack: None }]);
     }
 }
 

@@ -21,6 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-planner", &["swarm-types", "swarm-state"]),
     ("swarm-routing", &["swarm-types"]),
     ("swarm-protocol", &["swarm-types", "swarm-routing"]),
+    ("swarm-access", &["swarm-types", "swarm-state", "swarm-protocol"]),
     ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
@@ -51,6 +52,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-files",
             "swarm-state",
             "swarm-planner",
+            "swarm-access",
             "swarm-routing",
             "swarm-raftlog",
             "swarm-pki",
@@ -68,8 +70,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "swarm-benchmarks", "swarm-simulation"];
 
 /// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
-const PURE: &[&str] =
-    &["swarm-types", "swarm-engine-api", "swarm-state", "swarm-planner", "swarm-protocol", "swarm-routing", "swarm-template"];
+const PURE: &[&str] = &[
+    "swarm-types",
+    "swarm-engine-api",
+    "swarm-state",
+    "swarm-planner",
+    "swarm-protocol",
+    "swarm-access",
+    "swarm-routing",
+    "swarm-template",
+];
 
 /// A pure crate must not depend on these, even transitively.
 const IMPURE: &[&str] = &["tokio", "mio", "hyper", "async-io", "smol", "openraft", "sled", "bollard", "nix", "rustls"];

@@ -19,7 +19,7 @@ struct ChangeSeed {
 }
 
 fn seed() -> impl Strategy<Value = ChangeSeed> {
-    (0_u8..14, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
+    (0_u8..16, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
 }
 
 const NAMES: [&str; 4] = ["web", "Web", "db", "api"];
@@ -35,6 +35,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         9 | 10 => Key::Secret(id(which)),
         11 => Key::Config(id(which)),
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
+        13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
+        14 => Key::AuditRecord,
         _ => Key::Cluster,
     };
     let version = if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
@@ -63,6 +65,7 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         Key::Service(_) => {
             let mut service = service(which, NAMES[usize::from(detail % 4)], template);
             service.version = version;
+            Arc::make_mut(&mut service.current.spec).labels.insert(swarm_types::STACK_LABEL.into(), NAMES[usize::from(detail % 3)].into());
             if detail % 3 == 0 {
                 service.previous = Some(StoredSpec { template: id(detail % 3 + 1), ..service.current.clone() });
             }
@@ -82,6 +85,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             let certificate = Certificate::new(id, NAMES[usize::from(detail % 4)].to_owned());
             Object::Certificate(Arc::new(Certificate { version, ..certificate }))
         }
+        Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
+        Key::AuditRecord | Key::User(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {
             let mut cluster = cluster();
             cluster.api.version = version;

@@ -27,6 +27,9 @@ pub struct Service {
     /// Only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
+    /// The client that last changed the spec. Empty if the audit log was off.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub updated_by: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -73,6 +73,12 @@ pub struct SwarmSpec {
     /// `None` is off. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Box<crate::ProxySpec>>,
+    /// `None` is off. An update without this field keeps the stored value.
+    #[serde(rename = "API", skip_serializing_if = "Option::is_none")]
+    pub api: Option<Box<crate::access::ApiSpec>>,
+    /// Whether the managers write the audit log. `None` is on once `api` is set. An update without this field keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<bool>,
 }
 
 crate::text_enum::text_enum! {

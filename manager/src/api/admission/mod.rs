@@ -20,6 +20,7 @@ use super::{
     status::ApiResult,
 };
 use futures_util::future::OptionFuture;
+use swarm_access::View;
 use swarm_state::{Guard, State};
 use tokio::sync::Mutex;
 
@@ -28,14 +29,15 @@ pub(super) async fn admit<S: StatelessSteps>(context: &Context, request: &ApiReq
     let mut write = S::decode(request)?.complete().validate(request)?;
     write.prepare(context).await?;
     let _lock = OptionFuture::from(write.lock(context).map(Mutex::lock)).await;
-    let plan_write = |state: &State| {
-        let resolved = write.resolve(state, &request.target)?;
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        let resolved = write.resolve(view, &request.target)?;
         let guards = write.check(context, state, &resolved)?;
         let mut plan = write.plan(state, resolved)?;
         plan.guards.extend(guards);
         Ok(plan)
     };
-    commit(&context.store, plan_write).await
+    commit(context, request, plan_write).await
 }
 
 /// The steps that depend only on the request.
@@ -70,7 +72,7 @@ pub(super) trait StatefulSteps {
     }
 
     /// Resolves the object's own name, and then the names in its spec. A create needs an unused name. An update looks up `target`.
-    fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved>;
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved>;
 
     /// Checks the spec against the stored objects. Returns guards for the objects that the result depends on.
     fn check(&self, _context: &Context, _state: &State, _resolved: &Self::Resolved) -> ApiResult<Vec<Guard>> {

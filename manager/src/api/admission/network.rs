@@ -2,6 +2,7 @@
 
 use super::{StatefulSteps, StatelessSteps};
 use crate::api::{Context, commit::WritePlan, request::ApiRequest, status::ApiResult, unsupported};
+use swarm_access::View;
 use swarm_planner::new_network;
 use swarm_state::State;
 use swarm_types::{
@@ -35,9 +36,9 @@ impl StatefulSteps for CheckedNetwork {
         Some(&context.networks_lock)
     }
 
-    fn resolve(&self, state: &State, _: &str) -> ApiResult<()> {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
         let driver = &self.spec.driver_configuration.name;
-        if self.spec.is_node_local() && !state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
+        if self.spec.is_node_local() && !view.state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
             return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
         }
         Ok(())

@@ -5,6 +5,7 @@ use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, reso
 use crate::store::Peer;
 use serde::Deserialize;
 use std::sync::Arc;
+use swarm_access::View;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_types::{InvalidWord, Labels, NodeSpec, Role, Version};
 
@@ -43,8 +44,8 @@ impl StatefulSteps for UpdateNode {
     type Resolved = Node;
     type Output = ();
 
-    fn resolve(&self, state: &State, target: &str) -> ApiResult<Node> {
-        Ok(Node::clone(resolve::node(state, target)?))
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Node> {
+        Ok(Node::clone(resolve::node(view, target)?))
     }
 
     fn check(&self, context: &Context, state: &State, node: &Node) -> ApiResult<Vec<Guard>> {

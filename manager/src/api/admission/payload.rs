@@ -5,6 +5,7 @@ use crate::api::{
     ApiError, Context, commit::WritePlan, payload_kind::PayloadKind, request::ApiRequest, resolve, status::ApiResult, unsupported,
 };
 use std::{marker::PhantomData, sync::Arc};
+use swarm_access::View;
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
@@ -39,8 +40,8 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
     type Resolved = ();
     type Output = K;
 
-    fn resolve(&self, state: &State, _: &str) -> ApiResult<()> {
-        match K::named(state, &self.spec.name) {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
+        match K::named(&view.state, &self.spec.name) {
             Some(_) => Err(ApiError::PayloadExists { kind: K::NOUN, name: self.spec.name.clone() }),
             None => Ok(()),
         }
@@ -76,8 +77,8 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
     type Resolved = PayloadObject<K>;
     type Output = ();
 
-    fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved> {
-        Ok(PayloadObject::clone(resolve::payload::<K>(state, target)?))
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
+        Ok(PayloadObject::clone(resolve::payload::<K>(view, target)?))
     }
 
     fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {

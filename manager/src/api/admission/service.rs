@@ -3,6 +3,7 @@
 use super::{StatefulSteps, StatelessSteps, payload, proxy, random_names, service_spec};
 use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, status::ApiResult};
 use std::sync::Arc;
+use swarm_access::View;
 use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
 use swarm_state::{Guard, Key, Network, Service, State, Table};
 use swarm_types::{
@@ -49,14 +50,14 @@ impl StatefulSteps for CreateService {
         depends_on_all_services(context, &self.spec).then_some(&context.ports_lock)
     }
 
-    fn resolve(&self, state: &State, _: &str) -> ApiResult<ServiceSpec> {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<ServiceSpec> {
         let mut spec = self.spec.clone();
         if self.is_unnamed {
-            spec.name = unused_name(state);
-        } else if state.service_named(&spec.name).is_some() {
+            spec.name = unused_name(&view.state);
+        } else if view.state.service_named(&spec.name).is_some() {
             return Err(ApiError::ServiceExists(spec.name));
         }
-        resolve_networks(state, spec)
+        resolve_networks(view, spec)
     }
 
     fn check(&self, _: &Context, state: &State, spec: &ServiceSpec) -> ApiResult<Vec<Guard>> {
@@ -127,13 +128,13 @@ impl StatefulSteps for UpdateService {
         self.spec.as_ref().is_none_or(|spec| depends_on_all_services(context, spec)).then_some(&context.ports_lock)
     }
 
-    fn resolve(&self, state: &State, target: &str) -> ApiResult<Self::Resolved> {
-        let service = resolve::service(state, target)?;
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
+        let service = resolve::service(view, target)?;
         self.check_applies_to(service)?;
         // A rollback resolves and checks the previous spec again, because its dependencies may have been removed.
         let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
         let spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?;
-        Ok(ResolvedUpdate { service: Arc::clone(service), spec: resolve_networks(state, spec.clone())? })
+        Ok(ResolvedUpdate { service: Arc::clone(service), spec: resolve_networks(view, spec.clone())? })
     }
 
     fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
@@ -172,9 +173,9 @@ impl UpdateService {
 }
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.
-fn resolve_networks(state: &State, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
+fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
     for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
-        let network = resolve::network(state, &config.target)?;
+        let network = resolve::network(view, &config.target)?;
         if network.spec.ingress {
             return Err(ApiError::ExplicitIngress(network.spec.name.clone()));
         }

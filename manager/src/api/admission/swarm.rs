@@ -9,6 +9,7 @@ use crate::api::{
 };
 use crate::ca::rotation::{self, NewRoot};
 use std::{sync::Arc, time::SystemTime};
+use swarm_access::View;
 use swarm_pki::{JoinToken, RootBundle, UnlockKey};
 use swarm_state::{Autolock, Change, Cluster, Guard, Object, State};
 use swarm_types::{
@@ -72,8 +73,8 @@ impl StatefulSteps for UpdateSwarm {
         self.spec.proxy.is_some().then_some(&context.ports_lock)
     }
 
-    fn resolve(&self, state: &State, _: &str) -> ApiResult<Cluster> {
-        Ok(Cluster::clone(require_cluster(state)?))
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<Cluster> {
+        Ok(Cluster::clone(require_cluster(&view.state)?))
     }
 
     fn check(&self, _: &Context, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
@@ -96,6 +97,8 @@ impl StatefulSteps for UpdateSwarm {
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
+        spec.api = spec.api.or(cluster.api.spec.api.take());
+        spec.audit = spec.audit.or(cluster.api.spec.audit);
         cluster.api.spec = spec;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = crate::now();

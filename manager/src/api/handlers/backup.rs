@@ -18,6 +18,7 @@ use http::{StatusCode, header::CONTENT_TYPE};
 use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
+use swarm_access::View;
 use swarm_state::{Change, Cluster, Object, State};
 use swarm_types::backup::{BackupHeader, FORMAT, TRAILER, VERSION};
 use tokio::sync::watch;
@@ -25,7 +26,8 @@ use tokio::sync::watch;
 /// Limits a backup while the cluster commits writes. Encoding, compression and encryption at this rate take about a sixth of a core.
 const BUSY_BYTES_PER_SECOND: f64 = 16e6;
 
-pub(crate) fn stream(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
     let header = BackupHeader {
         format: FORMAT,
         version: VERSION.to_owned(),
@@ -50,12 +52,13 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest, state: &State) -> 
 }
 
 /// Records the time of a backup for the metrics. The end of the stream proves nothing, because the client may fail to write its file.
-pub(crate) async fn record_saved(context: &Context) -> ApiResult {
-    let plan = |state: &State| {
+pub(crate) async fn record_saved(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan = |view: &View| {
+        let state = &view.state;
         let cluster = Cluster { backed_up_at: Some(crate::now()), ..(**require_cluster(state)?).clone() };
         Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], empty(StatusCode::OK)))
     };
-    commit(&context.store, plan).await
+    commit(context, request, plan).await
 }
 
 /// Delays each chunk that follows a commit. The backup of an idle cluster runs at full speed.

@@ -9,21 +9,22 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::collections::BTreeMap;
+use swarm_access::View;
 use swarm_protocol::DiagnoseRequest;
-use swarm_state::{Node, State};
+use swarm_state::Node;
 use swarm_types::{NodeDiagnosis, NodeId, NodeState};
 
 /// Queries the nodes through all managers. The parameter `network` limits the query to one network.
-pub(crate) async fn networks(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
+pub(crate) async fn networks(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
     let network = match request.query.get("network") {
         "" => None,
-        input => Some(networks::resolve_network(state, input)?.id),
+        input => Some(networks::resolve_network(view, input)?.id),
     };
     let responses = context.forward.diagnose(DiagnoseRequest { network, run_checks: false }).await;
     let mut responses: BTreeMap<NodeId, NodeDiagnosis> =
         responses.into_iter().filter_map(|response| Some((response.node_id?, response))).collect();
-    let mut diagnoses: Vec<NodeDiagnosis> = state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();
+    let mut diagnoses: Vec<NodeDiagnosis> = view.state.nodes().map(|node| node_diagnosis(node, responses.remove(&node.id()))).collect();
     diagnoses.sort_by(|a, b| (&a.hostname, a.node_id).cmp(&(&b.hostname, b.node_id)));
     json(StatusCode::OK, &diagnoses)
 }

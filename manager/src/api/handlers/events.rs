@@ -9,8 +9,12 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderValue, Response, header};
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use swarm_access::View;
 use swarm_engine_api::{Filters, QueryError};
-use swarm_types::Timestamp;
+use swarm_types::{
+    Timestamp,
+    access::{Right, Rights},
+};
 use tokio::time::Instant;
 
 /// The filters that match an object by id or name.
@@ -18,7 +22,7 @@ const OBJECT_FILTERS: &[&str] = &["config", "container", "daemon", "image", "net
 const OTHER_FILTERS: &[&str] = &["event", "label", "scope", "type"];
 
 /// Without `until`, the stream ends when the manager stops.
-pub(crate) fn stream(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(crate) fn stream(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let accepted: Vec<&str> = OBJECT_FILTERS.iter().chain(OTHER_FILTERS).copied().collect();
     let filters = Filters::parse(request.query.get("filters"), &accepted)?;
     let now = crate::now();
@@ -35,8 +39,13 @@ pub(crate) fn stream(context: &Context, request: &ApiRequest) -> ApiResult {
         let at = Timestamp::from_nanos(event.time_nano);
         since.is_some_and(|since| at >= since) && until.is_none_or(|until| at <= until)
     });
-    let events =
-        EventStream { backlog: backlog.collect(), reader, filters, deadline: until.map(|until| Instant::now() + until.since(now)) };
+    let events = EventStream {
+        backlog: backlog.collect(),
+        reader,
+        filters,
+        rights: view.principal.rights.clone(),
+        deadline: until.map(|until| Instant::now() + until.since(now)),
+    };
     let lines = stream::unfold(events, |mut events| async move { Some((Ok::<_, Infallible>(events.next_line().await?), events)) });
     let mut response = Response::new(Body::from_stream(lines));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -48,6 +57,8 @@ struct EventStream {
     backlog: VecDeque<Arc<ClusterEvent>>,
     reader: EventReader,
     filters: Filters,
+    /// A change of the rights ends the stream.
+    rights: Rights,
     /// The local time of `until`.
     deadline: Option<Instant>,
 }
@@ -61,7 +72,9 @@ impl EventStream {
                 (None, None) => self.reader.next().await?,
                 (None, Some(deadline)) => tokio::time::timeout_at(deadline, self.reader.next()).await.ok().flatten()?,
             };
-            if is_match(&self.filters, &event) {
+            // A remote access has the command line of another client.
+            let is_shown = self.rights.covers(event.stack.as_deref()) && (event.action != "remote_access" || self.rights.has(Right::Audit));
+            if is_shown && is_match(&self.filters, &event) {
                 let mut line = serde_json::to_vec(&*event).expect("events are plain JSON");
                 line.push(b'\n');
                 return Some(line.into());
@@ -81,7 +94,7 @@ fn is_match(filters: &Filters, event: &ClusterEvent) -> bool {
 }
 
 /// Parses Unix seconds with an optional fraction.
-fn parse_time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
+pub(super) fn parse_time(text: &str, name: &'static str) -> Result<Option<Timestamp>, QueryError> {
     if text.is_empty() {
         return Ok(None);
     }

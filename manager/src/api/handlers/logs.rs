@@ -14,7 +14,7 @@ use axum::body::Body;
 use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
 use std::{convert::Infallible, time::Duration};
-use swarm_state::State;
+use swarm_access::View;
 use swarm_types::{ContainerSpec, TaskSpec, Timestamp};
 
 /// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
@@ -23,18 +23,18 @@ const FRAMED: &str = "application/vnd.docker.multiplexed-stream";
 /// The minor API version that introduced [`FRAMED`].
 const FRAMED_SINCE: u16 = 42;
 
-pub(crate) fn service_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn service_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     check_outputs(request)?;
-    require_cluster(state)?;
-    let service = resolve::service(state, &request.target)?;
+    require_cluster(&view.state)?;
+    let service = resolve::service(view, &request.target)?;
     stream(context, request, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
 }
 
-pub(crate) fn task_logs(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     check_outputs(request)?;
-    require_cluster(state)?;
-    let task = resolve::task(state, &request.target)?;
-    let spec = state.spec(task.spec).ok_or(LogsError::NoContainer)?;
+    require_cluster(&view.state)?;
+    let task = resolve::task(view, &request.target)?;
+    let spec = view.state.spec(task.spec).ok_or(LogsError::NoContainer)?;
     stream(context, request, LogSource::Task(task.id), container(&spec.template)?)
 }
 

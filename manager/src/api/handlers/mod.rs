@@ -1,5 +1,6 @@
 //! The handlers that `endpoints.rs` lists, one file for each kind of object.
 
+pub(super) mod audit;
 pub(super) mod backup;
 pub(super) mod diagnose;
 pub(super) mod doctor;

@@ -12,6 +12,7 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::{net::IpAddr, sync::Arc};
+use swarm_access::View;
 use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::{FreeAddresses, remove_network};
 use swarm_state::{Key, Network, State};
@@ -26,13 +27,15 @@ const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
 /// The API warns when less than one in this many addresses is free.
 const LOW_ADDRESS_DIVISOR: u128 = 10;
 
-pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let dangling = parse_dangling(&filters)?;
     let custom = includes_custom_type(&filters)?;
     let is_match = |network: &Network| {
         custom
+            && view.shows_network(network)
             && filters.matches_exactly("driver", &network.spec.driver_configuration.name)
             && filters.matches_exactly("scope", &network.spec.scope)
             && filters.matches_regex("id", network.id.as_str())
@@ -44,13 +47,14 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResul
     json(StatusCode::OK, &networks)
 }
 
-pub(crate) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
     // `verbose` is only validated, because only the nodes have the details.
     request.query.strict_flag("verbose")?;
-    let network = resolve_network(state, &request.target)?;
-    let held = || state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
-    let status = (request.version >= AddressUsage::SINCE).then(|| AddressUsage::count(&network.subnets, &held()));
+    let network = resolve_network(view, &request.target)?;
+    let held = || view.state.addresses_of(network.id).map(|(address, _)| address).collect::<Vec<_>>();
+    let status = (request.version >= AddressUsage::SINCE && view.covers(&network.spec.labels))
+        .then(|| AddressUsage::count(&network.subnets, &held()));
     json(StatusCode::OK, &NetworkInspection { network: network.to_api(), status, ..NetworkInspection::default() })
 }
 
@@ -61,16 +65,17 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit_removal(context, &request.target).await?;
+    commit_removal(context, request, &request.target).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-async fn commit_removal(context: &Context, target: &str) -> ApiResult<()> {
-    let plan_write = |state: &State| {
-        let (guards, changes) = remove_network(state, resolve_network(state, target)?, crate::now())?;
+async fn commit_removal(context: &Context, request: &ApiRequest, target: &str) -> ApiResult<()> {
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        let (guards, changes) = remove_network(state, resolve_network(view, target)?, crate::now())?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
-    commit(&context.store, plan_write).await
+    commit(context, request, plan_write).await
 }
 
 #[derive(Serialize)]
@@ -93,7 +98,7 @@ pub(crate) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult 
     };
     let mut networks_deleted = Vec::new();
     for network in state.live_networks().filter(|n| is_match(n)) {
-        match commit_removal(context, network.id.as_str()).await {
+        match commit_removal(context, request, network.id.as_str()).await {
             Ok(()) => networks_deleted.push(network.spec.name.clone()),
             // The network is in use, or another request removed it.
             Err(ApiError::NetworkInUse(_) | ApiError::Resolve(_)) => {}
@@ -126,8 +131,8 @@ fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, F
 }
 
 /// Resolves a network, with the ambiguity message of Docker's network endpoints.
-pub(super) fn resolve_network<'a>(state: &'a State, input: &str) -> ApiResult<&'a Arc<Network>> {
-    resolve::network(state, input).map_err(|error| match error {
+pub(super) fn resolve_network<'a>(view: &'a View, input: &str) -> ApiResult<&'a Arc<Network>> {
+    resolve::network(view, input).map_err(|error| match error {
         ResolveError::Ambiguous { input, found, .. } => ApiError::AmbiguousNetwork { input, found },
         error @ ResolveError::NotFound { .. } => error.into(),
     })

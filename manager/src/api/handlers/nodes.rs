@@ -13,35 +13,37 @@ use crate::{
 };
 use http::StatusCode;
 use std::str::FromStr;
+use swarm_access::View;
 use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::remove_node;
-use swarm_state::{Node, State};
+use swarm_state::Node;
 use swarm_types::{Actor, ManagerStatus, NodeState, Reachability, Role};
 
 const FILTERS: &[&str] = &["id", "label", "membership", "name", "node.label", "role"];
 
-pub(crate) fn list(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
+pub(crate) fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     let roles: Vec<Role> = filters.parse_values("role")?;
     let memberships: Vec<Membership> = filters.parse_values("membership")?;
     let is_match = |node: &Node| {
-        let host = &node.api.description;
+        let shown = view.trim_node(&node.api);
+        let host = &shown.description;
         filters.matches_prefix("id", node.id().as_str())
             && filters.matches_prefix("name", &host.hostname)
             && filters.matches_labels("label", &host.engine.labels)
-            && filters.matches_labels("node.label", &node.api.spec.labels)
+            && filters.matches_labels("node.label", &shown.spec.labels)
             && (roles.is_empty() || roles.contains(&node.role))
             && (memberships.is_empty() || memberships.contains(&Membership::Accepted))
     };
     let peers = context.store.peers();
-    let nodes: Vec<swarm_types::Node> = state.nodes().filter(|n| is_match(n)).map(|n| to_api(n, &peers)).collect();
+    let nodes: Vec<swarm_types::Node> = view.state.nodes().filter(|n| is_match(n)).map(|n| to_api(view, n, &peers)).collect();
     json(StatusCode::OK, &nodes)
 }
 
-pub(crate) fn inspect(context: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
-    json(StatusCode::OK, &to_api(resolve::node(state, &request.target)?, &context.store.peers()))
+pub(crate) fn inspect(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &to_api(view, resolve::node(view, &request.target)?, &context.store.peers()))
 }
 
 /// Every node is `Accepted`, because a valid join token admits it immediately.
@@ -64,7 +66,7 @@ impl FromStr for Membership {
 }
 
 /// Adds the node's Raft status.
-fn to_api(node: &Node, peers: &[Peer]) -> swarm_types::Node {
+fn to_api(view: &View, node: &Node, peers: &[Peer]) -> swarm_types::Node {
     let member = peers.iter().find(|peer| peer.node_id == node.id());
     let manager_status = member.map(|peer| ManagerStatus {
         leader: peer.leader,
@@ -73,9 +75,9 @@ fn to_api(node: &Node, peers: &[Peer]) -> swarm_types::Node {
             Some(false) => Reachability::Unreachable,
             None => Reachability::Unknown,
         },
-        addr: peer.addr.clone(),
+        addr: if view.principal.rights.cluster { peer.addr.clone() } else { String::new() },
     });
-    swarm_types::Node { manager_status, ..node.api.clone() }
+    swarm_types::Node { manager_status, ..view.trim_node(&node.api).into_owned() }
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -85,8 +87,9 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
     let force = request.query.lenient_flag("force");
-    let plan_write = |state: &State| {
-        let node = resolve::node(state, &request.target)?;
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        let node = resolve::node(view, &request.target)?;
         // A learner may be removed. The leader then drops it from Raft.
         if context.store.peers().iter().any(|peer| peer.voter && peer.node_id == node.id()) {
             return Err(ApiError::RemoveManager(node.id()));
@@ -96,8 +99,8 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         }
         // The removal orphans the node's tasks, which only the planner may do.
         let changes = remove_node(state, node.id(), crate::now());
-        Ok(WritePlan { by: Actor::Planner, guards: Vec::new(), changes, output: () })
+        Ok(WritePlan { by: Actor::Planner, ..WritePlan::new(changes, ()) })
     };
-    commit(&context.store, plan_write).await?;
+    commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -15,27 +15,47 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
+use swarm_access::View;
 use swarm_engine_api::Filters;
 use swarm_state::{Change, Guard, State, Table};
-use swarm_types::{Actor, ContainerSpec, PayloadObject};
+use swarm_types::{
+    ContainerSpec, Payload, PayloadObject, PayloadSpec,
+    access::{GrantKind, Right},
+};
 
-pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
+pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
     let filters = Filters::parse(request.query.get("filters"), K::FILTERS)?;
     let is_match = |object: &PayloadObject<K>| {
-        filters.matches_prefix("id", &object.id.to_string())
+        view.shows_payload(K::GRANT, &object.spec)
+            && filters.matches_prefix("id", &object.id.to_string())
             && filters.matches_prefix("name", &object.spec.name)
             && filters.matches_exactly("names", &object.spec.name)
             && filters.matches_labels("label", &object.spec.labels)
     };
-    let mut objects: Vec<Arc<PayloadObject<K>>> = K::all(state).filter(|o| is_match(o)).map(K::to_api).collect();
+    let mut objects: Vec<Arc<PayloadObject<K>>> = K::all(&view.state).filter(|o| is_match(o)).map(|o| to_api(view, o)).collect();
     objects.sort_unstable_by_key(|object| object.id);
     json(StatusCode::OK, &objects)
 }
 
-pub(crate) fn inspect<K: PayloadKind>(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
-    json(StatusCode::OK, &K::to_api(resolve::payload(state, &request.target)?))
+pub(crate) fn inspect<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &to_api::<K>(view, resolve::payload(view, &request.target)?))
+}
+
+fn to_api<K: PayloadKind>(view: &View, object: &Arc<PayloadObject<K>>) -> Arc<PayloadObject<K>> {
+    if K::GRANT == GrantKind::Config && view.principal.rights.has(Right::Configs) {
+        return Arc::clone(object);
+    }
+    let PayloadSpec { name, labels, data: _, driver, templating } = &object.spec;
+    let spec = PayloadSpec {
+        name: name.clone(),
+        labels: labels.clone(),
+        data: Payload::default(),
+        driver: driver.clone(),
+        templating: templating.clone(),
+    };
+    Arc::new(PayloadObject { spec, ..**object })
 }
 
 #[derive(Serialize)]
@@ -54,8 +74,9 @@ pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiReque
 }
 
 pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    let plan_write = |state: &State| {
-        let object: &Arc<PayloadObject<K>> = resolve::payload(state, &request.target)?;
+    let plan_write = |view: &View| {
+        let state = &view.state;
+        let object: &Arc<PayloadObject<K>> = resolve::payload(view, &request.target)?;
         let services = services_using(state, object.id);
         if !services.is_empty() {
             return Err(ApiError::PayloadInUse { kind: K::NOUN, name: object.spec.name.clone(), services });
@@ -63,9 +84,9 @@ pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiReque
         // The guard conflicts with a concurrent write that starts to use the object.
         let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
         let changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
-        Ok(WritePlan { by: Actor::Operator, guards, changes, output: () })
+        Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
-    commit(&context.store, plan_write).await?;
+    commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -6,8 +6,10 @@ use crate::api::{
     status::{ApiResult, json},
 };
 use http::StatusCode;
-use swarm_state::State;
+use swarm_access::View;
 
-pub(crate) fn list(_: &Context, _: &ApiRequest, state: &State) -> ApiResult {
-    json(StatusCode::OK, &crate::proxy::list_routes(state, crate::now()))
+pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    let mut list = crate::proxy::list_routes(&view.state, crate::now());
+    list.routes.retain(|route| view.state.service_named(&route.service).is_some_and(|service| view.shows_service(service)));
+    json(StatusCode::OK, &list)
 }

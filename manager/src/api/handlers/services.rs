@@ -16,14 +16,15 @@ use crate::api::{
 };
 use http::StatusCode;
 use serde::Serialize;
+use swarm_access::View;
 use swarm_engine_api::Filters;
 use swarm_planner::{insert_defaults, remove_service, service_status};
-use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
-pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
     // API 1.41 introduced the task counts.
@@ -36,20 +37,28 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResul
             && filters.matches_exactly("mode", mode_name(&spec.mode))
             && filters.matches_exactly("runtime", "container")
     };
-    let to_api =
-        |service: &swarm_state::Service| Service { service_status: status.then(|| service_status(state, service)), ..service.to_api() };
-    let services: Vec<Service> = state.services().filter(|s| is_match(s)).map(|s| to_api(s)).collect();
+    let with_status = |service: &swarm_state::Service| Service {
+        service_status: status.then(|| service_status(state, service)),
+        ..to_api(view, service)
+    };
+    let services: Vec<Service> = view.services().into_iter().filter(|s| is_match(s)).map(|s| with_status(s)).collect();
     json(StatusCode::OK, &services)
 }
 
-pub(crate) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
     let defaults = request.query.strict_flag("insertDefaults")?;
-    let mut service = resolve::service(state, &request.target)?.to_api();
+    let mut service = to_api(view, resolve::service(view, &request.target)?);
     if defaults {
         service.spec = insert_defaults(&service.spec);
     }
     json(StatusCode::OK, &service)
+}
+
+fn to_api(view: &View, service: &swarm_state::Service) -> Service {
+    let mut service = service.to_api();
+    service.previous_spec.iter_mut().chain([&mut service.spec]).for_each(|spec| view.redact(&mut spec.task_template));
+    service
 }
 
 #[derive(Serialize)]
@@ -79,7 +88,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
-    commit(&context.store, |state| Ok(WritePlan::new(remove_service(resolve::service(state, &request.target)?), ()))).await?;
+    commit(context, request, |view| Ok(WritePlan::new(remove_service(resolve::service(view, &request.target)?), ()))).await?;
     Ok(empty(StatusCode::OK))
 }
 

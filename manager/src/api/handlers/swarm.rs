@@ -12,21 +12,22 @@ use crate::{
 };
 use http::StatusCode;
 use serde::Serialize;
+use swarm_access::View;
 use swarm_state::State;
 use swarm_types::Swarm;
 
-pub(crate) fn inspect(_: &Context, _: &ApiRequest, state: &State) -> ApiResult {
-    json(StatusCode::OK, &require_cluster(state)?.api)
+pub(crate) fn inspect(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    json(StatusCode::OK, &require_cluster(&view.state)?.api)
 }
 
 /// The key is empty while autolock is off.
-pub(crate) fn unlock_key(_: &Context, _: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn unlock_key(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct UnlockKey {
         unlock_key: String,
     }
-    let unlock_key = require_cluster(state)?.autolock.key.clone().unwrap_or_default();
+    let unlock_key = require_cluster(&view.state)?.autolock.key.clone().unwrap_or_default();
     json(StatusCode::OK, &UnlockKey { unlock_key })
 }
 
@@ -36,7 +37,7 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
 }
 
 /// Lets nodes renew their expired certificates through this manager for an hour.
-pub(crate) fn renew_expired(context: &Context, _: &ApiRequest) -> ApiResult {
+pub(crate) fn renew_expired(context: &Context, _: &ApiRequest, _: &View) -> ApiResult {
     context.renewal_window.open();
     Ok(empty(StatusCode::OK))
 }

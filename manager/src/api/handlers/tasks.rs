@@ -9,6 +9,7 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_access::View;
 use swarm_engine_api::Filters;
 use swarm_planner::is_up_to_date;
 use swarm_state::{State, Task};
@@ -17,26 +18,29 @@ use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};
 /// `_up-to-date` selects the tasks of a service's current spec, for progress bars.
 const FILTERS: &[&str] = &["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
-pub(crate) fn list(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
+pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
-    let filter = TaskFilter::resolve(state, &filters)?;
-    let mut tasks: Vec<Arc<Task>> = filter.candidates(state).filter(|task| filter.is_match(state, &filters, task)).cloned().collect();
+    let filter = TaskFilter::resolve(view, &filters)?;
+    let mut tasks: Vec<Arc<Task>> =
+        filter.candidates(state).filter(|task| view.shows_task(task) && filter.is_match(state, &filters, task)).cloned().collect();
     tasks.sort_by_cached_key(|task| task.id);
-    let state = state.clone();
-    json_list(tasks.into_iter().filter_map(move |task| to_api(&state, &task)))
+    let view = view.clone();
+    json_list(tasks.into_iter().filter_map(move |task| to_api(&view, &task)))
 }
 
-pub(crate) fn inspect(_: &Context, request: &ApiRequest, state: &State) -> ApiResult {
-    require_cluster(state)?;
-    let task = resolve::task(state, &request.target)?;
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let task = resolve::task(view, &request.target)?;
     // A task's template is stored as long as the task is.
-    json(StatusCode::OK, &to_api(state, task).ok_or(ApiError::PageNotFound)?)
+    json(StatusCode::OK, &to_api(view, task).ok_or(ApiError::PageNotFound)?)
 }
 
 /// Docker omits the runtime of container tasks.
-fn to_api(state: &State, task: &Task) -> Option<swarm_types::Task> {
-    let mut api_task = state.api_task(task)?;
+fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
+    let mut api_task = view.state.api_task(task)?;
+    view.redact(&mut api_task.spec);
     if api_task.spec.network_attachment_spec.is_none() {
         api_task.spec.runtime.clear();
     }
@@ -51,9 +55,9 @@ struct TaskFilter {
 }
 
 impl TaskFilter {
-    fn resolve(state: &State, filters: &Filters) -> ApiResult<Self> {
-        let services = filters.get("service").map(|inputs| inputs.iter().map(|i| resolve::service(state, i).map(|s| s.id)).collect());
-        let nodes = filters.get("node").map(|inputs| inputs.iter().map(|i| resolve::node(state, i).map(|n| n.id())).collect());
+    fn resolve(view: &View, filters: &Filters) -> ApiResult<Self> {
+        let services = filters.get("service").map(|inputs| inputs.iter().map(|i| resolve::service(view, i).map(|s| s.id)).collect());
+        let nodes = filters.get("node").map(|inputs| inputs.iter().map(|i| resolve::node(view, i).map(|n| n.id())).collect());
         Ok(Self {
             services: services.transpose()?,
             nodes: nodes.transpose()?,

@@ -93,7 +93,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                 }
             }
             // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
-            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) => {}
+            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::StackPolicy(_) | Key::AuditRecord => {}
             Key::Service(_) | Key::Spec(_) => {}
         }
     }

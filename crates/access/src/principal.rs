@@ -1,0 +1,125 @@
+//! Looks up the current rights of an authenticated client.
+
+use std::fmt;
+use swarm_protocol::Subject;
+use swarm_state::State;
+use swarm_types::{
+    TaskId, TaskState, Timestamp,
+    access::{API_LABEL, Right, Rights, ServiceAccount, UserRole},
+};
+
+/// A client with its rights in one state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Principal {
+    pub name: PrincipalName,
+    pub rights: Rights,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrincipalName {
+    /// A client of an agent's socket.
+    Local,
+    User(String),
+    /// A task of this service.
+    ServiceAccount(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidCredential {
+    #[error("this port needs a client certificate or a token; an admin issues one with `swarm user create`")]
+    Missing,
+    #[error("the credential is unknown or revoked; an admin issues one with `swarm user create` or `swarm user rotate`")]
+    Unknown,
+    #[error("the credential of user {user} expired at {at}; an admin issues a new one with `swarm user rotate {user}`")]
+    Expired { user: String, at: Timestamp },
+    #[error("the task has ended, or its service no longer has this service account")]
+    ServiceAccount,
+}
+
+/// A refusal for the client and for the audit log. It names the right or the field, and the command that grants it. It never has the value
+/// of an environment variable.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Denial(pub String);
+
+impl Principal {
+    /// Returns the client of a local socket, which may do everything.
+    #[must_use]
+    pub fn local() -> Self {
+        Self { name: PrincipalName::Local, rights: Rights { role: UserRole::Admin, cluster: true, ..Rights::default() } }
+    }
+
+    /// The listener must have verified that the client is `subject`.
+    pub fn of(state: &State, subject: Subject, now: Timestamp) -> Result<Self, InvalidCredential> {
+        match subject {
+            Subject::Local => Ok(Self::local()),
+            Subject::Anonymous => Err(InvalidCredential::Missing),
+            Subject::Task(id) => Self::of_task(state, id).ok_or(InvalidCredential::ServiceAccount),
+            Subject::User(user, credential) => {
+                let user = &state.access().user(user).ok_or(InvalidCredential::Unknown)?.api;
+                let credential = user.credentials.iter().find(|stored| stored.id == credential).ok_or(InvalidCredential::Unknown)?;
+                if credential.expires_at <= now {
+                    return Err(InvalidCredential::Expired { user: user.name.clone(), at: credential.expires_at });
+                }
+                Ok(Self { name: PrincipalName::User(user.name.clone()), rights: user.rights.clone() })
+            }
+        }
+    }
+
+    /// A task loses rights with its service. It never gains any, because a user may have entered it under the earlier ones.
+    fn of_task(state: &State, id: TaskId) -> Option<Self> {
+        // The desired state counts too, because a node may never report the end of a task.
+        let task = state.task(id).filter(|task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete)?;
+        let service = &state.service(task.service_id?)?.current.spec;
+        let at_start = ServiceAccount::rights(&state.spec(task.spec)?.service_labels)?;
+        let current = ServiceAccount::rights(&service.labels)?;
+        let rights = if current.includes(&at_start) { at_start } else { Some(current).filter(|current| at_start.includes(current))? };
+        Some(Self { name: PrincipalName::ServiceAccount(service.name.clone()), rights })
+    }
+
+    /// Whether admission lets every spec of this client pass.
+    #[must_use]
+    pub fn is_cluster_admin(&self) -> bool {
+        self.rights.has(Right::Cluster)
+    }
+
+    pub fn require(&self, right: Right) -> Result<(), Denial> {
+        if self.rights.has(right) {
+            return Ok(());
+        }
+        let role = right.role();
+        let command = match &self.name {
+            PrincipalName::ServiceAccount(_) if role == UserRole::Admin => {
+                return Err(Denial(format!("{self} lacks the right '{right}', which no service account can have")));
+            }
+            PrincipalName::ServiceAccount(service) => {
+                format!("swarm service update {service} --label-add {API_LABEL}={}", ServiceAccount { role, cluster: self.rights.cluster })
+            }
+            user if Right::OPTIONAL.contains(&right) => format!("swarm user update {user} --allow-add {right}"),
+            user if right == Right::Cluster => format!("swarm user update {user} --role {role} --cluster"),
+            user => format!("swarm user update {user} --role {role}"),
+        };
+        Err(Denial(format!("{self} lacks the right '{right}'; an admin grants it with `{command}`")))
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            PrincipalName::Local => f.write_str("the local client"),
+            PrincipalName::User(name) => write!(f, "user {name}"),
+            PrincipalName::ServiceAccount(name) => write!(f, "the service account of {name}"),
+        }
+    }
+}
+
+/// Writes the name for the audit log.
+impl fmt::Display for PrincipalName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Local => f.write_str("(local)"),
+            Self::User(name) => f.write_str(name),
+            Self::ServiceAccount(name) => write!(f, "service:{name}"),
+        }
+    }
+}

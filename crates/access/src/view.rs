@@ -1,0 +1,105 @@
+//! Decides which objects, and which of their fields, a principal sees.
+
+use crate::Principal;
+use std::{borrow::Cow, sync::Arc};
+use swarm_state::{Key, Network, Service, State, Task};
+use swarm_types::{
+    Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec,
+    access::{GrantKind, Right, stack_of},
+};
+
+/// Replaces the value of an environment variable.
+const REDACTED: &str = "<redacted>";
+
+/// One state as one principal sees it.
+#[derive(Clone)]
+pub struct View {
+    /// All objects. A response must not name one that the methods of the view hide.
+    pub state: State,
+    pub principal: Principal,
+}
+
+impl View {
+    /// Whether the principal's role applies to the object with these labels. A granted object is visible, but not covered.
+    #[must_use]
+    pub fn covers(&self, labels: &Labels) -> bool {
+        let rights = &self.principal.rights;
+        rights.cluster || rights.covers(stack_of(labels))
+    }
+
+    /// Returns the visible services in id order.
+    #[must_use]
+    pub fn services(&self) -> Vec<&Arc<Service>> {
+        if self.principal.rights.cluster {
+            return self.state.services().collect();
+        }
+        let objects = self.principal.rights.stacks.iter().flat_map(|stack| self.state.stack_objects(stack));
+        let mut services: Vec<_> =
+            objects.filter_map(|object| if let Key::Service(id) = object.key() { self.state.service(id) } else { None }).collect();
+        services.sort_by_key(|service| service.id);
+        services
+    }
+
+    #[must_use]
+    pub fn shows_service(&self, service: &Service) -> bool {
+        self.covers(&service.current.spec.labels)
+    }
+
+    #[must_use]
+    pub fn shows_task(&self, task: &Task) -> bool {
+        self.principal.rights.cluster || self.state.task_owner_labels(task).is_some_and(|labels| self.covers(labels))
+    }
+
+    /// The ingress network is visible, because the tasks of every stack refer to it.
+    #[must_use]
+    pub fn shows_network(&self, network: &Network) -> bool {
+        self.covers(&network.spec.labels) || network.spec.ingress || self.is_granted(GrantKind::Network, &network.spec.name)
+    }
+
+    /// `kind` tells a secret from a config.
+    #[must_use]
+    pub fn shows_payload(&self, kind: GrantKind, spec: &PayloadSpec) -> bool {
+        self.covers(&spec.labels) || self.is_granted(kind, &spec.name)
+    }
+
+    fn is_granted(&self, kind: GrantKind, name: &str) -> bool {
+        let mut policies = self.principal.rights.stacks.iter().filter_map(|stack| self.state.access().policy(stack));
+        policies.any(|policy| policy.grants.has(kind, name))
+    }
+
+    /// Hides the values of the environment and of drivers' options, which often hold passwords, unless the principal may read them.
+    pub fn redact(&self, template: &mut TaskSpec) {
+        if self.principal.rights.has(Right::Env) {
+            return;
+        }
+        let mut drivers = Vec::from_iter(&mut template.log_driver);
+        if let Some(container) = &mut template.container_spec {
+            for variable in &mut container.env {
+                if let Some(at) = variable.find('=') {
+                    variable.replace_range(at + 1.., REDACTED);
+                }
+            }
+            drivers.extend(container.mounts.iter_mut().filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()));
+        }
+        drivers.into_iter().flat_map(|driver| driver.options.values_mut()).for_each(|value| REDACTED.clone_into(value));
+    }
+
+    /// A principal of named stacks sees only what task lists and progress bars need.
+    #[must_use]
+    pub fn trim_node<'a>(&self, node: &'a Node) -> Cow<'a, Node> {
+        if self.principal.rights.cluster {
+            return Cow::Borrowed(node);
+        }
+        let NodeDescription { hostname, platform, .. } = &node.description;
+        Cow::Owned(Node {
+            id: node.id,
+            version: node.version,
+            created_at: node.created_at,
+            updated_at: node.updated_at,
+            spec: NodeSpec { role: node.spec.role, availability: node.spec.availability, ..NodeSpec::default() },
+            description: NodeDescription { hostname: hostname.clone(), platform: platform.clone(), ..NodeDescription::default() },
+            status: NodeStatus { state: node.status.state, ..NodeStatus::default() },
+            manager_status: None,
+        })
+    }
+}

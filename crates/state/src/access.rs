@@ -1,0 +1,111 @@
+//! Stores users, the policies of stacks and the audit log, and indexes the objects by their stack.
+
+use crate::{
+    Key, Object,
+    audit_log::AuditLog,
+    name::NameKey,
+    named_table::{Named, NamedTable},
+};
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+use swarm_types::{
+    CredentialId, Labels, StackPolicyId, UserId,
+    access::{self as api, StackPolicy, stack_of},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub api: api::User,
+    /// The SHA-256 of each token or certificate in `api.credentials`, in hexadecimal.
+    pub digests: BTreeMap<CredentialId, String>,
+}
+
+impl Named for User {
+    type Id = UserId;
+
+    fn id(&self) -> UserId {
+        self.api.id
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.api.name)
+    }
+}
+
+impl Named for StackPolicy {
+    type Id = StackPolicyId;
+
+    fn id(&self) -> StackPolicyId {
+        self.id
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+/// The tables of access control: see [`State::access`](crate::State::access).
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AccessTables {
+    pub(crate) users: NamedTable<User>,
+    pub(crate) policies: NamedTable<StackPolicy>,
+    pub(crate) audit_log: AuditLog,
+    /// The objects that have a stack. Stacks whose names differ only in case share a key.
+    pub(crate) stack_objects: OrdSet<(NameKey, Key)>,
+}
+
+impl AccessTables {
+    #[must_use]
+    pub fn user(&self, id: UserId) -> Option<&Arc<User>> {
+        self.users.get(&id)
+    }
+
+    /// Ignores case.
+    #[must_use]
+    pub fn user_named(&self, name: &str) -> Option<&Arc<User>> {
+        self.users.named(name)
+    }
+
+    pub fn users(&self) -> impl Iterator<Item = &Arc<User>> {
+        self.users.values()
+    }
+
+    /// The case must match, as it must in the label of an object.
+    #[must_use]
+    pub fn policy(&self, stack: &str) -> Option<&Arc<StackPolicy>> {
+        (self.policies.len() > 0).then(|| self.policies.named(stack))?.filter(|policy| policy.name == stack)
+    }
+
+    /// Returns the policy for an object with these labels, if its stack is restricted.
+    #[must_use]
+    pub fn restriction(&self, labels: &Labels) -> Option<&Arc<StackPolicy>> {
+        self.policy(stack_of(labels)?).filter(|policy| policy.restricted)
+    }
+
+    pub fn policies(&self) -> impl Iterator<Item = &Arc<StackPolicy>> {
+        self.policies.values()
+    }
+
+    #[must_use]
+    pub fn audit_log(&self) -> &AuditLog {
+        &self.audit_log
+    }
+
+    pub(crate) fn stack_keys(&self, stack: &str) -> impl Iterator<Item = Key> {
+        let name = NameKey::of(stack);
+        self.stack_objects.range((name, Key::Cluster)..).take_while(move |(other, _)| *other == name).map(|(_, key)| *key)
+    }
+
+    pub(crate) fn index_stack(&mut self, key: Key, old: Option<&Object>, new: Option<&Object>) {
+        let old = old.and_then(Object::stack);
+        let new = new.and_then(Object::stack);
+        if old == new {
+            return;
+        }
+        if let Some(old) = old {
+            self.stack_objects.remove(&(NameKey::of(old), key));
+        }
+        self.stack_objects.extend(new.map(|new| (NameKey::of(new), key)));
+    }
+}

@@ -1,0 +1,195 @@
+//! Defines users and service accounts, with their rights and credentials.
+
+use crate::{CredentialId, Labels, Nanos, STACK_LABEL, Timestamp, UserId, Version, text_enum::text_enum};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt};
+
+/// The label of a service that gives its tasks a socket. Its value is a [`ServiceAccount`].
+pub const API_LABEL: &str = "swarm.api";
+
+text_enum!(
+    /// Each role includes those before it.
+    #[derive(Default)]
+    UserRole as "role" { #[default] Viewer = "viewer", Operator = "operator", Deployer = "deployer", Admin = "admin" }
+);
+
+text_enum!(
+    /// What a request needs.
+    #[derive(Default)]
+    Right as "right" {
+        /// Lists and inspects objects.
+        #[default]
+        Read = "read",
+        /// Reads the values of environment variables.
+        Env = "env",
+        /// Reads the data of configs.
+        Configs = "configs",
+        Logs = "logs",
+        /// Reaches the processes and the files of a task.
+        Exec = "exec",
+        /// Scales and restarts services.
+        Scale = "scale",
+        /// Creates, changes and removes services, secrets, configs and networks.
+        Deploy = "deploy",
+        /// Reads the audit log.
+        Audit = "audit",
+        /// Manages the users that have no more rights than the caller.
+        Users = "users",
+        /// Manages nodes, settings, grants and quotas. It equals root on every host.
+        Cluster = "cluster",
+    }
+);
+
+impl Right {
+    /// The rights that a user may have in addition to a role.
+    pub const OPTIONAL: [Self; 3] = [Self::Env, Self::Configs, Self::Logs];
+
+    /// Returns the lowest role that has the right.
+    #[must_use]
+    pub fn role(self) -> UserRole {
+        match self {
+            Self::Read => UserRole::Viewer,
+            Self::Logs | Self::Exec | Self::Scale => UserRole::Operator,
+            Self::Env | Self::Configs | Self::Deploy => UserRole::Deployer,
+            Self::Audit | Self::Users | Self::Cluster => UserRole::Admin,
+        }
+    }
+}
+
+/// A role and its scope. The default reaches no stack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Rights {
+    pub role: UserRole,
+    pub stacks: BTreeSet<String>,
+    /// Whether the role applies to all stacks, and to the objects without a stack.
+    pub cluster: bool,
+    /// Some of [`Right::OPTIONAL`].
+    pub allow: BTreeSet<Right>,
+}
+
+impl Rights {
+    #[must_use]
+    pub fn has(&self, right: Right) -> bool {
+        let is_allowed = Right::OPTIONAL.contains(&right) && self.allow.contains(&right);
+        (self.role >= right.role() || is_allowed) && (right != Right::Cluster || self.cluster)
+    }
+
+    /// `None` stands for an object without a stack.
+    #[must_use]
+    pub fn covers(&self, stack: Option<&str>) -> bool {
+        self.cluster || stack.is_some_and(|stack| self.stacks.contains(stack))
+    }
+
+    /// Whether these rights allow everything that `other` allows.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        let has_scope = self.cluster || (!other.cluster && other.stacks.is_subset(&self.stacks));
+        has_scope && Right::ALL.iter().all(|right| self.has(*right) || !other.has(*right))
+    }
+}
+
+/// Returns the stack that owns a service, a network, a secret or a config with these labels.
+#[must_use]
+pub fn stack_of(labels: &Labels) -> Option<&str> {
+    labels.get(STACK_LABEL).map(String::as_str)
+}
+
+/// The value of [`API_LABEL`]: `ROLE` for the service's stack, or `ROLE:cluster`. The role is never `admin`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServiceAccount {
+    pub role: UserRole,
+    pub cluster: bool,
+}
+
+impl ServiceAccount {
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let role = text.strip_suffix(":cluster");
+        let account = Self { role: role.unwrap_or(text).parse().ok()?, cluster: role.is_some() };
+        (account.role < UserRole::Admin).then_some(account)
+    }
+
+    /// Returns the rights that the labels of a service give its tasks, or `None` without a valid label.
+    #[must_use]
+    pub fn rights(service_labels: &Labels) -> Option<Rights> {
+        let Self { role, cluster } = Self::parse(service_labels.get(API_LABEL)?)?;
+        let stacks = stack_of(service_labels).filter(|_| !cluster).map(str::to_owned).into_iter().collect();
+        Some(Rights { role, stacks, cluster, allow: BTreeSet::new() })
+    }
+}
+
+impl fmt::Display for ServiceAccount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.role, if self.cluster { ":cluster" } else { "" })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct User {
+    #[serde(rename = "ID")]
+    pub id: UserId,
+    pub version: Version,
+    pub created_at: Timestamp,
+    pub updated_at: Timestamp,
+    pub name: String,
+    pub rights: Rights,
+    pub credentials: Vec<Credential>,
+}
+
+text_enum!(
+    #[derive(Default)]
+    CredentialKind as "kind of credential" { #[default] Certificate = "certificate", Token = "token" }
+);
+
+/// Describes a credential without revealing it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Credential {
+    #[serde(rename = "ID")]
+    pub id: CredentialId,
+    pub kind: CredentialKind,
+    pub created_at: Timestamp,
+    pub expires_at: Timestamp,
+}
+
+/// The body of `POST /swarm/users/create`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct UserCreate {
+    pub name: String,
+    pub rights: Rights,
+    pub credential: CredentialRequest,
+}
+
+/// The body of `POST /swarm/users/{id}/rotate`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CredentialRequest {
+    pub kind: CredentialKind,
+    /// The validity in nanoseconds. Zero stands for 90 days.
+    pub expiry: Nanos,
+    /// Whether the earlier credentials of the user stay valid.
+    pub keep: bool,
+}
+
+/// A new credential. The API shows it once, and stores only its digest.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IssuedCredential {
+    pub user: User,
+    pub expires_at: Timestamp,
+    /// The `host:port` of each way to the API port, the preferred one first.
+    pub addresses: Vec<String>,
+    /// The root that verifies the API port, PEM.
+    #[serde(rename = "CACertificate")]
+    pub ca_certificate: String,
+    /// PEM. Empty for a token.
+    pub certificate: String,
+    /// PEM. Empty for a token.
+    pub key: String,
+    /// The value for `Authorization: Bearer`. Empty for a certificate.
+    pub token: String,
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,166 @@
+//! Builds the records of the audit log. A write carries its record in its own batch, so neither is stored without the other.
+
+use super::request::ApiRequest;
+use serde::Serialize;
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use swarm_access::{PrincipalName, View};
+use swarm_protocol::{Caller, Subject};
+use swarm_state::{Change, Cluster, Key, Object, State};
+use swarm_types::{
+    ServiceSpec,
+    access::{AuditRecord, Verdict},
+};
+use tokio::time::Instant;
+
+/// The user of a request without a valid credential.
+const UNKNOWN_USER: &str = "(unknown)";
+/// Longer texts are cut off. A client chooses most of them.
+const NAME_CHARS_MAX: usize = 128;
+const DETAIL_CHARS_MAX: usize = 512;
+/// Each manager records this many refusals per author and period, and counts the others.
+const REFUSALS_MAX: u64 = 30;
+const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
+
+/// Starts the record of an allowed request. It also names a user whose credential is no longer valid.
+pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, action: &str) -> AuditRecord {
+    let name = match subject {
+        Subject::Local => Some(PrincipalName::Local),
+        Subject::User(id, _) => state.access().user(id).map(|user| PrincipalName::User(user.api.name.clone())),
+        Subject::Task(id) => {
+            state.task(id).and_then(|task| state.spec(task.spec)).map(|spec| PrincipalName::ServiceAccount(spec.service_name.clone()))
+        }
+        Subject::Anonymous => None,
+    };
+    let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
+    AuditRecord { time: crate::now(), user, address: caller.name().to_owned(), action: action.to_owned(), ..AuditRecord::default() }
+}
+
+/// Turns a record into that of a refusal.
+pub(super) fn refused(record: AuditRecord, reason: &impl ToString) -> AuditRecord {
+    AuditRecord { verdict: Verdict::Denied, detail: reason.to_string(), ..record }
+}
+
+/// By default a cluster that has never opened its API port records only service accounts.
+pub(super) fn is_on(cluster: &Cluster, is_local: bool) -> bool {
+    let spec = &cluster.api.spec;
+    spec.audit.unwrap_or(spec.api.is_some() || !is_local)
+}
+
+/// Adds the record of a write to its changes, and names the client in a changed service. An empty `detail` is derived from the change.
+pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
+    let state = &view.state;
+    let is_local = request.subject == Subject::Local;
+    // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
+    let rank = |change: &&mut Change| match change.key() {
+        Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
+        Key::StackPolicy(_) | Key::Cluster => 1,
+        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::AuditRecord => 2,
+    };
+    let Some(change) = changes.iter_mut().min_by_key(rank).filter(|change| change.key() != Key::AuditRecord) else { return };
+    let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
+    let is_recorded = turns_on || state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
+    let record = is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));
+    if let Change::Put { object: Object::Service(service), .. } = change {
+        Arc::make_mut(service).updated_by = record.iter().map(|record| if is_local { &*record.address } else { &*record.user }).collect();
+    }
+    let Some(record) = record else { return };
+    let old = state.get(change.key());
+    let new = if let Change::Put { object, .. } = &*change { Some(object) } else { None };
+    let (object, stack) = new.or(old.as_ref()).map(name_and_stack).unwrap_or_default();
+    let detail = if detail.is_empty() { new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default() } else { detail };
+    let record = AuditRecord { object: object.to_owned(), stack: stack.unwrap_or_default().to_owned(), detail, ..record };
+    changes.push(to_change(record));
+}
+
+/// Bounds the texts, and replaces the characters that would control the terminal of a reader.
+pub(super) fn to_change(mut record: AuditRecord) -> Change {
+    let AuditRecord { sequence: _, time: _, verdict: _, user, address, action, object, stack, detail } = &mut record;
+    let names = [user, address, action, object, stack].map(|name| (name, NAME_CHARS_MAX));
+    for (text, chars_max) in names.into_iter().chain([(detail, DETAIL_CHARS_MAX)]) {
+        if text.len() > chars_max || text.contains(char::is_control) {
+            *text = text.chars().take(chars_max).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        }
+    }
+    Change::create(Object::AuditRecord(Arc::new(record)))
+}
+
+fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
+    let name = match object {
+        Object::Service(service) => &service.current.spec.name,
+        Object::Network(network) => &network.spec.name,
+        Object::Secret(secret) => &secret.spec.name,
+        Object::Config(config) => &config.spec.name,
+        Object::Node(node) => &node.api.description.hostname,
+        Object::User(user) => {
+            let stacks = &user.api.rights.stacks;
+            return (&user.api.name, stacks.first().filter(|_| stacks.len() == 1).map(String::as_str));
+        }
+        Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
+        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) | Object::AuditRecord(_) => "",
+    };
+    (name, object.stack())
+}
+
+fn describe_change(old: Option<&Object>, new: &Object) -> String {
+    match (old, new) {
+        (_, Object::Service(new)) => describe_service(old.and_then(Object::as_service).map(|old| &*old.current.spec), &new.current.spec),
+        (Some(Object::Node(old)), Object::Node(new)) => changed_fields(&old.api.spec, &new.api.spec),
+        (Some(Object::Cluster(old)), Object::Cluster(new)) => changed_fields(&old.api.spec, &new.api.spec),
+        _ => String::new(),
+    }
+}
+
+/// Only the image and the count appear with their values.
+fn describe_service(old: Option<&ServiceSpec>, new: &ServiceSpec) -> String {
+    let values = |spec: &ServiceSpec| {
+        let image = spec.task_template.container_spec.as_ref().map(|container| format!("image {}", container.image));
+        let replicas = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).map(|count| format!("replicas {count}"));
+        [image, replicas]
+    };
+    let pairs = values(new).into_iter().zip(old.map(values).unwrap_or_default());
+    let mut parts: Vec<_> = pairs.filter_map(|(new, old)| if new == old { None } else { new }).collect();
+    parts.extend(old.filter(|old| old.task_template.force_update < new.task_template.force_update).map(|_| "restart".to_owned()));
+    parts.join(", ")
+}
+
+/// Lists the names of the fields that differ.
+fn changed_fields<T: Serialize>(old: &T, new: &T) -> String {
+    let [old, new] = [old, new].map(|spec| serde_json::to_value(spec).expect("a spec is plain JSON"));
+    let fields = Value::as_object(&new).into_iter().flatten().filter(|(name, value)| old[name] != **value);
+    fields.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// Limits the records of refusals, because each is a write to the Raft log.
+#[derive(Default)]
+pub(super) struct RefusalLimiter {
+    /// The start of each author's period, and the refusals in it.
+    periods: Mutex<BTreeMap<String, (Instant, u64)>>,
+}
+
+impl RefusalLimiter {
+    /// Returns `None` above the limit. The last record of a period says so, and the next record has the count.
+    pub(super) fn admit(&self, mut record: AuditRecord) -> Option<AuditRecord> {
+        let mut periods = self.periods.lock().expect("the lock is not poisoned");
+        let (start, count) = periods.entry(record.author().to_owned()).or_insert((Instant::now(), 0));
+        if start.elapsed() >= REFUSAL_PERIOD {
+            if *count > REFUSALS_MAX {
+                record.detail.insert_str(0, &format!("({} earlier refusals have no record) ", *count - REFUSALS_MAX));
+            }
+            *start = Instant::now();
+            *count = 0;
+        }
+        *count += 1;
+        if *count > REFUSALS_MAX {
+            return None;
+        } else if *count == REFUSALS_MAX {
+            record.detail.insert_str(0, "(further refusals of this minute have no record) ");
+        }
+        periods.retain(|_, (start, count)| *count > REFUSALS_MAX || start.elapsed() < REFUSAL_PERIOD);
+        Some(record)
+    }
+}
