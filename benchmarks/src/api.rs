@@ -20,6 +20,11 @@ impl Api {
     /// Connects and spawns the connection's driver, which stops when this value is dropped.
     pub async fn connect(socket: &Path) -> Result<Self> {
         let stream = UnixStream::connect(socket).await.with_context(|| format!("could not connect to {}", socket.display()))?;
+        Self::over(stream).await
+    }
+
+    /// Like [`connect`](Self::connect), on an open connection of any kind.
+    pub async fn over(stream: impl swarm_client::ByteStream + 'static) -> Result<Self> {
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         // A connection error also fails the request in flight.
         tokio::spawn(connection);

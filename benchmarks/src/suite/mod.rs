@@ -1,5 +1,6 @@
 //! Lists the benchmarks. Each one produces a table, and `RESULTS.md` summarizes the tables.
 
+mod access;
 mod backup;
 mod exec;
 mod failover;
@@ -44,4 +45,5 @@ pub const BENCHMARKS: &[Benchmark] = &[
     ps::BENCHMARK,
     backup::BENCHMARK,
     metrics::BENCHMARK,
+    access::BENCHMARK,
 ];
