@@ -10,8 +10,9 @@ info:
 
         curl --unix-socket /run/swarm/swarm.sock http://localhost/swarm/doctor
 
-    Access to the socket is the only authentication. A path may start with an API version, such as `/v1.44`. A version that the agent
-    does not support gives status 400.
+    Access to the socket is the only authentication there. The API port serves the operations of the `manager` to users, and responds
+    with 401 to an invalid credential and with 403 to a missing right. A path may start with an API version, such as `/v1.44`. A
+    version that the agent does not support gives status 400.
 
     `x-served-by` names the daemon that answers. The agent forwards an operation of the `manager` to the manager on its own host, so that
     operation fails on a worker.
@@ -49,6 +50,42 @@ paths:
         "400":
           $ref: "#/components/responses/Error"
           description: The scope is unknown.
+  /swarm/audit:
+    get:
+      operationId: listAuditRecords
+      x-served-by: manager
+      summary: Read the audit log
+      description: Serves `swarm audit`. An admin of named stacks gets only their records.
+      parameters:
+        - {name: user, in: query, schema: {type: string}}
+        - {name: stack, in: query, schema: {type: string}}
+        - {name: since, in: query, description: Unix seconds with an optional fraction., schema: {type: string}}
+        - {name: follow, in: query, description: Keeps the response open for new records., schema: {type: boolean}}
+      responses:
+        "200":
+          description: One record per line, oldest first.
+          content:
+            application/x-ndjson:
+              schema: {$ref: "#/components/schemas/AuditRecord"}
+        "400": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/audit/records:
+    post:
+      operationId: appendAuditRecord
+      x-served-by: manager
+      summary: Append a record to the audit log
+      description: The managers store logins, execs and refusals this way. The API port serves it to no user.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/AuditRecord"}
+      responses:
+        "200": {description: The record is stored.}
+        "400": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/routes:
     get:
       operationId: listRoutes
@@ -236,6 +273,18 @@ components:
       $ref: "#/components/responses/Error"
       description: This node is not a manager, or its manager is locked or not ready.
   schemas:
+    AuditRecord:
+      type: object
+      properties:
+        Sequence: {type: integer, readOnly: true, description: Increases by one with each record of the cluster.}
+        Time: {type: string, format: date-time}
+        User: {type: string, description: "A user, `service:NAME`, `(local)` or `(unknown)`."}
+        Address: {type: string, description: "The client's IP address, its uid on a local socket, or its task."}
+        Action: {type: string, examples: [service.update, task.exec, login]}
+        Object: {type: string, description: The name of the object.}
+        Stack: {type: string, description: Empty for an object without a stack.}
+        Verdict: {type: string, enum: [allowed, denied]}
+        Detail: {type: string, maxLength: 512, description: "What changed, or why the request was refused."}
     Id:
       type: string
       pattern: "^[0-9a-z]{25}$"

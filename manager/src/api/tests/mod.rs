@@ -1,5 +1,6 @@
 //! Tests the API's status codes and bodies against a single-manager log.
 
+mod audit_log;
 mod events;
 mod extensions;
 mod golden;
