@@ -13,10 +13,16 @@
 use crate::paths;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use swarm_types::{NodeId, RemoteManager, StreamId, Task};
+use swarm_types::{NodeId, RemoteManager, StreamId, Task, TaskId};
 
 /// Excludes the length. A longer chunk breaks the stream.
 pub const CHUNK_BYTES_MAX: usize = 128 << 10;
+
+/// The path of a service account's socket in its container.
+pub const TASK_SOCKET_TARGET: &str = "/var/run/docker.sock";
+
+/// A flag in the query of `/distribution`. It keeps the gateway from pinning a tag to the copy of a node.
+pub const REGISTRY_ONLY_FLAG: &str = "registry-only";
 
 /// Instructs a node to connect to `manager` and serve one stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +64,12 @@ pub struct OpenStreamQuery {
     pub node: NodeId,
     /// Whether to wait for a node that has no session, as after the loss of its manager.
     pub wait: bool,
+}
+
+/// The query of [`paths::TASK_SOCKET`].
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct TaskSocketQuery {
+    pub task: TaskId,
 }
 
 /// A container on some node.

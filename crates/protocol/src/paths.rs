@@ -21,6 +21,8 @@ pub const SESSION: &str = "/session";
 pub const LOGS: &str = "/logs";
 /// `AcceptStreamQuery` and the chunks of the node → the chunks of the caller.
 pub const STREAM: &str = "/node-stream";
+/// `TaskSocketQuery` and the chunks of a connection to that task's socket → the chunks of the manager.
+pub const TASK_SOCKET: &str = "/task-socket";
 /// `FindImageRequest` → `FindImageResponse`.
 pub const IMAGES_FIND: &str = "/images/find";
 /// `FetchImageRequest` → the bytes that the source sends.
