@@ -59,6 +59,7 @@ fn check_spec(request: &mut InitRequest) -> Result<(), InitError> {
     if spec.dispatcher.heartbeat_period < 0 {
         return Err(InitError::Settings("heartbeat time period cannot be a negative duration".to_owned()));
     }
+    swarm_types::validate::check_api(spec).map_err(|error| InitError::Settings(error.to_string()))?;
     spec.proxy.as_deref().map_or(Ok(()), swarm_types::validate::check_proxy).map_err(|error| InitError::Settings(error.to_string()))
 }
 

@@ -33,6 +33,7 @@ mod store;
 
 mod authorization;
 mod tls;
+mod user_ca;
 
 pub use authorization::{Peer, Permission, PermissionDenied, RoleInState, permits};
 pub use ca::cross_signing::{CrossSignError, check_successor};
@@ -52,4 +53,5 @@ pub use tls::{ca_server_name, client_config, client_config_ca, client_config_ext
 pub use tls::{manager_server_name, server_config};
 pub use token::{InvalidJoinToken, JoinToken};
 pub use unlock_key::{InvalidUnlockKey, UnlockKey};
+pub use user_ca::{UserCa, credential_digest, unverified_common_name};
 pub use x509::PemError;

@@ -22,7 +22,7 @@ use crate::key::into_zeroizing;
 use crate::x509;
 
 /// Below the limits that browsers have for private CAs.
-const LEAF_VALIDITY: Duration = Duration::from_secs(90 * 86_400);
+pub(crate) const LEAF_VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 /// Every node receives the chain. Real chains have a tenth of this size.
 const PEM_BYTES_MAX: usize = 64 << 10;
 
@@ -49,6 +49,10 @@ pub enum IssueError {
     Random(#[from] RandomError),
     #[error("the time is outside the range of certificates")]
     Time,
+    #[error("could not read a new certificate")]
+    Pem(#[from] rustls_pki_types::pem::Error),
+    #[error("could not use a new certificate")]
+    Tls(#[from] rustls::Error),
 }
 
 /// A chain and the key of its first certificate.
@@ -101,7 +105,11 @@ impl ServerCertificate {
 
     /// Creates the root of a cluster's CA for routes. The id in its name lets a client trust several clusters.
     pub fn create_root(cluster_id: &str, now: SystemTime) -> Result<Self, IssueError> {
-        let mut params = new_params(&[], &format!("Swarm routes CA {cluster_id}"), now, ROOT_VALIDITY)?;
+        Self::create_named_root(&format!("Swarm routes CA {cluster_id}"), now)
+    }
+
+    pub(crate) fn create_named_root(common_name: &str, now: SystemTime) -> Result<Self, IssueError> {
+        let mut params = new_params(&[], common_name, now, ROOT_VALIDITY)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Self::sign(&params, &[], None)
@@ -110,12 +118,21 @@ impl ServerCertificate {
     /// Issues a certificate for a host, a wildcard or an IP address. The root and its key are PEM.
     pub fn issue(name: &str, root: &str, root_key: &str, now: SystemTime) -> Result<Self, IssueError> {
         let names = [name.to_owned()];
-        let mut params = new_params(&names, "Swarm route", now, LEAF_VALIDITY)?;
+        Self::sign_leaf(new_params(&names, "Swarm route", now, LEAF_VALIDITY)?, &names, ExtendedKeyUsagePurpose::ServerAuth, root, root_key)
+    }
+
+    pub(crate) fn sign_leaf(
+        mut params: CertificateParams,
+        names: &[String],
+        purpose: ExtendedKeyUsagePurpose,
+        root: &str,
+        root_key: &str,
+    ) -> Result<Self, IssueError> {
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        Self::sign(&params, &names, Some(&Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?))
+        params.extended_key_usages = vec![purpose];
+        Self::sign(&params, names, Some(&Issuer::from_ca_cert_pem(root, KeyPair::from_pem(root_key)?)?))
     }
 
     /// Creates the response to a TLS-ALPN-01 challenge (RFC 8737).
@@ -158,7 +175,12 @@ fn encode_pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
-fn new_params(names: &[String], common_name: &str, now: SystemTime, validity: Duration) -> Result<CertificateParams, IssueError> {
+pub(crate) fn new_params(
+    names: &[String],
+    common_name: &str,
+    now: SystemTime,
+    validity: Duration,
+) -> Result<CertificateParams, IssueError> {
     let mut params = CertificateParams::new(names)?;
     params.not_before = now.checked_sub(NODE_BACKDATE).and_then(certificate_time).ok_or(IssueError::Time)?;
     params.not_after = now.checked_add(validity).and_then(certificate_time).ok_or(IssueError::Time)?;

@@ -41,11 +41,15 @@ pub fn ca_server_name() -> ServerName<'static> {
 /// A client certificate is optional, because a joining node has none. An expired or foreign certificate fails the handshake. A certificate
 /// that is not yet valid is accepted. [`crate::permits`] checks role and cluster afterwards.
 pub fn server_config(identity: Arc<LiveIdentity>, roots: &RootBundle) -> ServerConfig {
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("aws-lc-rs supports TLS 1.2 and 1.3")
         .with_client_cert_verifier(roots.client_verifier(ClientAuth::Optional))
         .with_cert_resolver(identity);
+    finish_server(config)
+}
+
+pub(crate) fn finish_server(mut config: ServerConfig) -> ServerConfig {
     config.alpn_protocols = SERVER_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

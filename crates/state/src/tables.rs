@@ -70,6 +70,12 @@ impl State {
         self.cluster.as_ref()?.api.spec.proxy.as_deref().filter(|proxy| proxy.enabled)
     }
 
+    /// Returns the settings of the API port while it is on.
+    #[must_use]
+    pub fn api_port(&self) -> Option<&swarm_types::access::ApiSpec> {
+        self.cluster.as_ref()?.api.spec.api.as_deref().filter(|api| api.enabled)
+    }
+
     /// Returns the release that every manager must have. It never decreases.
     #[must_use]
     pub fn min_release(&self) -> Release {

@@ -12,6 +12,8 @@ pub struct ApiVersion {
 impl ApiVersion {
     /// The oldest supported version. It is also assumed for a daemon that reports no version.
     pub const OLDEST: Self = Self::new(1, 24);
+    /// The version of the Engine API specification that this product follows.
+    pub const NEWEST: Self = Self::new(1, 56);
 
     #[must_use]
     pub const fn new(major: u16, minor: u16) -> Self {

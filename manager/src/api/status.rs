@@ -268,7 +268,11 @@ impl ApiError {
                 WireFormat::Rpc(InvalidArgument)
             }
             Self::Swarm(
-                InvalidSwarmSpec::CertExpiry | InvalidSwarmSpec::Heartbeat | InvalidSwarmSpec::JoinTimeout | InvalidSwarmSpec::Proxy(_),
+                InvalidSwarmSpec::CertExpiry
+                | InvalidSwarmSpec::Heartbeat
+                | InvalidSwarmSpec::JoinTimeout
+                | InvalidSwarmSpec::Proxy(_)
+                | InvalidSwarmSpec::Api(_),
             ) => WireFormat::Rpc(InvalidArgument),
             Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
             Self::Network(error) => match error {

@@ -4,8 +4,7 @@ use swarm_types::ApiVersion;
 
 /// The gateway accepts this version with every engine, and older ones if the engine does.
 pub const OLDEST: ApiVersion = ApiVersion::OLDEST;
-/// The version of the Engine API specification that this product follows.
-pub const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 56 };
+pub const NEWEST: ApiVersion = ApiVersion::NEWEST;
 
 /// The texts are Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -26,4 +26,4 @@ pub use network::{CheckedNetwork, InvalidNetwork, PREDEFINED_NETWORKS, check_net
 pub use payload::{InvalidPayload, InvalidReference, PAYLOAD_NAME_CHARS_MAX, check_payload, check_references};
 pub use policy::{check_mode, check_mode_form, check_restart, check_update};
 pub use resources::{CPU_NANOS_MIN, MEMORY_BYTES_MIN, check_resources, check_resources_form};
-pub use swarm::{InvalidSwarmSpec, check_proxy, check_swarm, complete_swarm};
+pub use swarm::{InvalidSwarmSpec, check_api, check_proxy, check_swarm, complete_swarm, is_api_host};

@@ -29,6 +29,8 @@ pub enum InvalidSwarmSpec {
     JoinTimeout,
     #[error("invalid settings of the proxy: {0}")]
     Proxy(&'static str),
+    #[error("invalid settings of the API port: {0}")]
+    Api(&'static str),
 }
 
 /// Fills every unset field with its default. The cluster stores and shows this form.
@@ -68,7 +70,33 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     if spec.dispatcher.join_timeout.is_some_and(|timeout| timeout < 0) {
         return Err(InvalidSwarmSpec::JoinTimeout);
     }
+    check_api(spec)?;
     spec.proxy.as_deref().map_or(Ok(()), check_proxy)
+}
+
+/// Checks the settings of the API port, also against those of the proxy.
+pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
+    let Some(api) = &spec.api else { return Ok(()) };
+    let is_proxy_port = spec.proxy.as_ref().is_some_and(|proxy| proxy.enabled && proxy.ports().contains(&api.port.into()));
+    let rules = [
+        (api.port != 0, "it needs a port from 1 to 65535"),
+        (api.port != 2377, "port 2377 serves the nodes"),
+        (!(30_000..=32_767).contains(&api.port), "the ports 30000 to 32767 are assigned to services"),
+        (!(api.enabled && is_proxy_port), "the proxy and the API need different ports"),
+        (api.hosts.len() <= 64, "it can have at most 64 hosts"),
+        (api.hosts.iter().all(|host| is_api_host(host)), "a host must be a DNS name or an IP address, without a port"),
+    ];
+    rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Api(rule)))
+}
+
+/// Whether the certificate of the API port can name this host.
+#[must_use]
+pub fn is_api_host(host: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len()) && label.trim_matches('-') == label && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    let ends_in_number = host.rsplit('.').next().is_some_and(|label| label.chars().all(|c| c.is_ascii_digit()));
+    host.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label) && !ends_in_number)
 }
 
 /// Checks all settings of the proxy except its constraints.
