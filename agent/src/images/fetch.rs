@@ -107,7 +107,7 @@ impl Images {
     /// Returns the engine's copy, and gives it the agent's tag if necessary. The cluster socket always uses that tag.
     async fn keep_if_present(&self, name: &ImageName, kind: SearchKind) -> Result<Option<EngineImage>, ImageError> {
         let tag = name.agent_tag();
-        let Some(image) = self.find_image(&ImageQuery { name: name.clone(), accepts_registry_digest: false }).await? else {
+        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await? else {
             return Ok(None);
         };
         if (kind == SearchKind::Pinned || needs_agent_tag(&image, name)) && !image.tags().any(|present| *present == tag) {

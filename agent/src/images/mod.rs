@@ -124,7 +124,7 @@ impl Images {
     /// Ignores the agent's copy of a tag.
     pub(crate) async fn locate_here(&self, name: &ImageName) -> Result<Option<ImageSource>, ImageError> {
         let node = self.managers()?.node_id();
-        let query = ImageQuery { name: name.clone(), accepts_registry_digest: true };
+        let query = ImageQuery::new(name, true);
         let copy = self.find_copy(&query).await?.filter(|copy| copy.has_name || name.digest().is_some());
         Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy, is_trusted: true }))
     }
@@ -136,7 +136,7 @@ impl Images {
 
     /// Returns the reference with which a container gets the agent's copy of the image.
     pub(crate) async fn container_reference(&self, name: &ImageName) -> Result<Option<String>, ImageError> {
-        let Some(image) = self.find_image(&ImageQuery { name: name.clone(), accepts_registry_digest: false }).await? else {
+        let Some(image) = self.find_image(&ImageQuery::new(name, false)).await? else {
             return Ok(None);
         };
         let is_containerd = name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;
@@ -146,7 +146,7 @@ impl Images {
     async fn fetch_config(&self, source: &ImageSource, request: &FindImageRequest) -> Result<ImageConfig, ImageError> {
         let managers = self.managers()?;
         let manifest = if source.node == managers.node_id() {
-            self.pin_here(&ImageQuery { name: request.name.clone(), accepts_registry_digest: source.is_trusted }).await?
+            self.pin_here(&ImageQuery::new(&request.name, source.is_trusted)).await?
         } else {
             managers.fetch(source.node, request, ImagePart::Manifest).await?.read_manifest().await?
         };

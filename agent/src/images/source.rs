@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::{
-    images::{ImageCopy, ImageList, ImageManifest, ImagePart, ImageQuery, ImageRequest, TransferStatus},
+    images::{ImageCopy, ImageList, ImageManifest, ImageName, ImagePart, ImageQuery, ImageRequest, TransferStatus},
     node_stream::StreamCall,
 };
 use swarm_types::Platform;
@@ -121,9 +121,17 @@ impl Images {
         }))
     }
 
-    pub(super) async fn find_image(
+    pub(super) async fn find_image(&self, query: &ImageQuery) -> Result<Option<EngineImage>, ImageError> {
+        let is_in_repository = |image: &EngineImage| {
+            image.references().filter_map(|reference| ImageName::parse(reference)).any(|name| name.repository() == query.name.repository())
+                || self.tag_times.pins().get(&query.name) == Some(&image.id)
+        };
+        Ok(self.find_in_any_repository(query).await?.filter(|image| !query.requires_repository || is_in_repository(image)))
+    }
+
+    async fn find_in_any_repository(
         &self,
-        ImageQuery { name, accepts_registry_digest }: &ImageQuery,
+        ImageQuery { name, accepts_registry_digest, .. }: &ImageQuery,
     ) -> Result<Option<EngineImage>, ImageError> {
         if (name.digest().is_none() || *accepts_registry_digest)
             && let Some(image) = self.engine.inspect(&name.to_string()).await?

@@ -84,6 +84,7 @@ const ENDPOINT: &str = "endpoint/";
 const SERVICE: &str = "service/";
 const ROUTED_TASK: &str = "routed-task/";
 const DATA_PATH_NODES: &str = "data-path-nodes";
+const HOSTS: &str = "hosts";
 const DATA_PATH_PORT: &str = "data-path-port";
 
 impl RecordStore {
@@ -237,6 +238,7 @@ impl Disk {
             nodes: self.value(DATA_PATH_NODES)?.unwrap_or_default(),
             data_path_port: self.value(DATA_PATH_PORT)?.unwrap_or_default(),
             proxy: ProxyConfig { tasks: self.by_task::<Arc<RoutedTask>>(ROUTED_TASK)?.into(), ..ProxyConfig::default() },
+            hosts: self.value(HOSTS)?.unwrap_or_default(),
         })
     }
 
@@ -284,6 +286,9 @@ fn save_networks(batch: &mut sled::Batch, old: &NetworkView, new: &NetworkView) 
     save_map(batch, &old.proxy.tasks, &new.proxy.tasks, |task| format!("{ROUTED_TASK}{task}"))?;
     if !Arc::ptr_eq(&old.nodes, &new.nodes) {
         batch.insert(DATA_PATH_NODES, encode(&new.nodes)?);
+    }
+    if !old.hosts.ptr_eq(&new.hosts) && old.hosts != new.hosts {
+        batch.insert(HOSTS, encode(&new.hosts)?);
     }
     if old.data_path_port != new.data_path_port {
         batch.insert(DATA_PATH_PORT, encode(&new.data_path_port)?);

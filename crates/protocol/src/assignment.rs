@@ -121,6 +121,7 @@ mod tests {
             recorded_state: TaskState::Assigned,
             attachments: vec![],
             generic_resources: vec![],
+            restriction: None,
         }
     }
 

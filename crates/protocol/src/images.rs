@@ -103,6 +103,21 @@ pub struct ImageQuery {
     pub name: ImageName,
     /// Whether a digest may be that of a registry's manifest, which only the registry can verify. The manager decides it.
     pub accepts_registry_digest: bool,
+    /// Ignores an image that has the digest, but no name in the repository.
+    #[serde(default)]
+    pub requires_repository: bool,
+}
+
+impl ImageQuery {
+    #[must_use]
+    pub fn new(name: &ImageName, accepts_registry_digest: bool) -> Self {
+        Self { name: name.clone(), accepts_registry_digest, requires_repository: false }
+    }
+
+    #[must_use]
+    pub fn for_search(self, kind: SearchKind) -> Self {
+        Self { requires_repository: kind == SearchKind::ForRestrictedTask, ..self }
+    }
 }
 
 /// An entry of the engine's list of images.
@@ -209,6 +224,8 @@ pub enum SearchKind {
     Pinned,
     /// A task needs the image. A digest may be that of a config or of a registry's manifest.
     ForTask,
+    /// Like `ForTask`, but a digest does not select the image of another repository.
+    ForRestrictedTask,
     /// A client names the image, which may be for any platform.
     ForClient,
     /// A client names the image for the spec of a service.

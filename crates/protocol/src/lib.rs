@@ -24,6 +24,7 @@ pub mod paths;
 pub mod payloads;
 pub mod proxy;
 pub mod raft;
+pub mod restriction;
 pub mod session;
 mod shared_delta;
 

@@ -5,7 +5,8 @@
 
 use crate::{
     SharedNetworkDelta,
-    proxy::{ProxyConfig, ProxyDelta},
+    proxy::{MapDelta, ProxyConfig, ProxyDelta, patch_map},
+    restriction::{ClusterHost, HostTable},
 };
 use imbl::OrdMap;
 use ipnet::IpNet;
@@ -111,6 +112,9 @@ pub struct NetworkService {
     /// The ports that the routing mesh publishes, on the ingress network only.
     #[serde(default)]
     pub ports: Vec<PortConfig>,
+    /// The service's stack is restricted and does not own the network. All other names take precedence over those of a guest.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_guest: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +158,8 @@ pub struct NetworkDelta {
     pub data_path_port: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Box<ProxyDelta>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: MapDelta<NodeId, Arc<ClusterHost>>,
     /// Changes that many nodes receive. They apply in order, after all other fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<SharedNetworkDelta>,
@@ -199,6 +205,7 @@ pub struct NetworkView {
     /// A node without a proxy has only its own tasks here. The agent stores nothing but the tasks on disk.
     #[serde(skip)]
     pub proxy: ProxyConfig,
+    pub hosts: HostTable,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -253,6 +260,7 @@ impl NetworkView {
         if let Some(proxy) = delta.proxy {
             self.proxy.apply(*proxy);
         }
+        patch_map(&mut self.hosts, delta.hosts);
         if delta.data_path_port != 0 {
             self.data_path_port = delta.data_path_port;
         }

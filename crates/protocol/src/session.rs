@@ -272,4 +272,7 @@ pub struct AssignedTask {
     pub attachments: Vec<crate::TaskAttachment>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
+    /// Set if the task's stack is restricted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restriction: Option<Arc<crate::restriction::Restriction>>,
 }

@@ -16,6 +16,7 @@ mod leader_link;
 mod leader_probe;
 mod networks;
 mod responses;
+mod restrictions;
 mod session;
 mod shared;
 

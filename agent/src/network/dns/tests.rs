@@ -54,6 +54,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
         options: BTreeMap::new(),
     };
     let of_service = NetworkService {
+        is_guest: false,
         network: id,
         service,
         name: "web".into(),

@@ -54,6 +54,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
         services: std::iter::once((
             service,
             NetworkService {
+                is_guest: false,
                 network: id,
                 service,
                 name: "web".into(),
@@ -77,6 +78,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
     };
     NetworkView {
         proxy: Default::default(),
+        hosts: Default::default(),
         tables: BTreeMap::from([(id, Arc::new(table))]),
         nodes: Arc::new([peer(1), peer(2)].map(|p| (p.node, p)).into()),
         data_path_port: 0,

@@ -5,14 +5,16 @@
 //! node. A session scans its node's tasks only after such an entry.
 
 use super::{
-    ChangedRows,
+    ChangedRows, changes_stack,
+    host_table::{build_hosts, update_hosts},
     proxy_table::{PROXY_NETWORK, ProxyTable},
 };
 use crate::{dispatcher::networks, store::Committed};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
-    proxy::{ProxyConfig, ProxyDelta},
+    proxy::{ProxyConfig, ProxyDelta, diff_maps},
+    restriction::HostTable,
 };
 use swarm_state::{IdMap, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, TaskState};
@@ -44,26 +46,35 @@ pub(crate) struct EntryEffect {
     entry: Entry,
     /// `None` if the table is unchanged.
     proxy: Option<ProxyTable>,
+    /// `None` if the table is unchanged.
+    hosts: Option<HostTable>,
+}
+
+/// The tables that a session compares with its last version. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ClusterTables {
+    proxy: ProxyTable,
+    hosts: HostTable,
 }
 
 impl EntryEffect {
     /// `committed` must not be a snapshot. The caller starts a new journal for that.
-    pub(crate) fn of(committed: &Committed, proxy: &ProxyTable) -> Self {
+    pub(crate) fn of(committed: &Committed, tables: &ClusterTables) -> Self {
         let rows = ChangedRows::of(committed);
         let changes = rows.count();
         let mut networks = rows.network_ids();
         let state = &committed.state;
-        let proxy = proxy.after(state, &committed.events);
+        let proxy = tables.proxy.after(state, &committed.events);
         networks.extend(proxy.is_some().then_some(*PROXY_NETWORK));
         let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
         let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
         let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
-        Self { nodes: affected_nodes(committed), networks, entry, proxy }
+        Self { nodes: affected_nodes(committed), networks, entry, proxy, hosts: update_hosts(&tables.hosts, state, &committed.events) }
     }
 
-    /// Whether a node's data path address changed.
+    /// Whether a node's data path address or the table of hosts changed.
     pub(crate) fn changes_data_path(&self) -> bool {
-        !self.entry.moved.is_empty()
+        !self.entry.moved.is_empty() || self.hosts.is_some()
     }
 }
 
@@ -72,7 +83,9 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
     let mut nodes = Vec::new();
     for event in &committed.events {
         match event.key {
-            Key::Cluster => return None,
+            // A bind that one stack may write to concerns the tasks of all restricted stacks.
+            Key::Cluster | Key::StackPolicy(_) => return None,
+            Key::Service(id) if changes_stack(event) => nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id)),
             Key::Node(id) => {
                 let addr = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());
                 // Every node receives the list of managers.
@@ -93,7 +106,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                 }
             }
             // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
-            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::StackPolicy(_) | Key::AuditRecord => {}
+            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::AuditRecord => {}
             Key::Service(_) | Key::Spec(_) => {}
         }
     }
@@ -121,8 +134,8 @@ pub(crate) struct Journal {
     until: u64,
     /// The state at `until`.
     state: State,
-    /// The table at `until`.
-    pub(crate) proxy: ProxyTable,
+    /// The tables at `until`.
+    pub(crate) tables: ClusterTables,
     entries: VecDeque<Entry>,
     /// The number of changes in `entries`.
     changes: usize,
@@ -146,6 +159,7 @@ pub(crate) struct NetworkCursor {
     pub(crate) until: u64,
     /// The part of the [`ProxyTable`] that the node has.
     pub(crate) proxy: ProxyConfig,
+    hosts: HostTable,
 }
 
 /// The network changes that a session has to send.
@@ -164,17 +178,21 @@ impl Journal {
     pub(crate) fn new(state: State) -> Self {
         let applied = state.applied();
         let proxy = ProxyTable::default().after(&state, &[]).unwrap_or_default();
-        Self { since: applied, until: applied, all_nodes: applied, state, proxy, ..Self::default() }
+        let tables = ClusterTables { proxy, hosts: build_hosts(&state) };
+        Self { since: applied, until: applied, all_nodes: applied, state, tables, ..Self::default() }
     }
 
     /// Adds a committed entry. `state` is the state after that entry.
-    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, .. }: EntryEffect) {
+    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, hosts, .. }: EntryEffect) {
         let index = entry.index;
         // After a reset of the journal, older entries may still arrive.
         if index > self.until {
             (self.until, self.state) = (index, state.clone());
             if let Some(proxy) = proxy {
-                self.proxy = proxy;
+                self.tables.proxy = proxy;
+            }
+            if let Some(hosts) = hosts {
+                self.tables.hosts = hosts;
             }
         }
         match nodes {
@@ -257,8 +275,9 @@ impl Journal {
         for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
             *index = self.until.max(*index);
         }
-        let sent = std::mem::replace(&mut cursor.proxy, self.proxy.config_of(state, node));
+        let sent = std::mem::replace(&mut cursor.proxy, self.tables.proxy.config_of(state, node));
         delta.proxy = Some(cursor.proxy.changes_since(&sent)).filter(|changes| *changes != ProxyDelta::default()).map(Box::new);
+        delta.hosts = diff_maps(&std::mem::replace(&mut cursor.hosts, self.tables.hosts.clone()), &self.tables.hosts);
         cursor.until = self.until;
         NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
     }

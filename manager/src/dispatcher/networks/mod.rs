@@ -1,10 +1,12 @@
 //! Builds the network tables and updates that nodes receive.
 
 pub(super) mod draining;
+mod host_table;
 pub(super) mod journal;
 pub(super) mod proxy_table;
 mod task_aliases;
 
+use super::restrictions::{guest_stack, resolvable_names};
 use crate::store::Committed;
 use proxy_table::PROXY_NETWORK;
 use std::{
@@ -52,7 +54,16 @@ impl ChangedRows {
                     }
                 }
             }
+            (Key::StackPolicy(_), old, new) if restricted_stack(old.as_ref()) != restricted_stack(new.as_ref()) => {
+                let stack = restricted_stack(old.as_ref()).or(restricted_stack(new.as_ref()));
+                for object in stack.into_iter().flat_map(|stack| state.stack_objects(stack)) {
+                    object.as_service().into_iter().for_each(|service| self.add_names(service, state));
+                }
+            }
             (Key::Service(id), old, new) => {
+                if let Some(service) = state.service(*id).filter(|_| changes_stack(event)) {
+                    self.add_names(service, state);
+                }
                 let of = |o: &Option<Object>| o.as_ref()?.as_service().map(|s| (s.current.clone(), s.endpoint.clone()));
                 if of(old) != of(new) {
                     for service in old.iter().chain(new).filter_map(Object::as_service) {
@@ -86,6 +97,15 @@ impl ChangedRows {
         }
     }
 
+    /// Adds all rows that have names of the service.
+    fn add_names(&mut self, service: &Service, state: &State) {
+        self.services.extend(networks_of_service(service).map(|network| (network, service.id)));
+        for task in state.tasks_of_service(service.id).filter(|task| is_endpoint(task)) {
+            self.endpoints.extend(task.attachments.iter().map(|attachment| (attachment.network, task.id)));
+            self.services.extend(task.attachments.iter().map(|attachment| (attachment.network, service.id)));
+        }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.networks.len() + self.endpoints.len() + self.services.len() + self.nodes.len()
     }
@@ -94,6 +114,17 @@ impl ChangedRows {
         let endpoints = self.endpoints.iter().map(|(network, _)| *network);
         endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
     }
+}
+
+fn restricted_stack(object: Option<&Object>) -> Option<&str> {
+    match object? {
+        Object::StackPolicy(policy) if policy.restricted => Some(&policy.name),
+        _ => None,
+    }
+}
+
+fn changes_stack(event: &Event) -> bool {
+    event.old.as_ref().zip(event.new.as_ref()).is_some_and(|(old, new)| old.stack() != new.stack())
 }
 
 /// The overlay networks a node needs: those of its tasks that have not ended, the ingress network, and [`PROXY_NETWORK`].
@@ -162,7 +193,7 @@ pub(super) fn attachments(state: &State, task: &Task) -> Vec<TaskAttachment> {
         TaskAttachment {
             network: a.network,
             addresses: a.addresses.clone(),
-            aliases: config.map(|c| c.aliases.clone()).unwrap_or_default(),
+            aliases: resolvable_names(guest_stack(state, state.task_owner_labels(task), a.network), config.iter().flat_map(|c| &c.aliases)),
             driver_opts: config.map(|c| c.driver_opts.clone()).unwrap_or_default(),
             node_local: state.network(a.network).filter(|n| n.spec.is_node_local()).map(|n| Box::new(n.to_api())),
         }
@@ -239,6 +270,7 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
     let configured = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     let ports = if task.open_ports().is_empty() { configured } else { task.open_ports() };
     let ports = ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Host);
+    let guest = guest_stack(state, state.task_owner_labels(task), network);
     Some(NetworkEndpoint {
         network,
         task: task.id,
@@ -247,10 +279,10 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         service: task.service_id,
         service_name: spec.service_name.clone(),
         name: task.full_name(spec),
-        aliases: config_of(spec, network).map(|c| c.aliases.clone()).unwrap_or_default(),
+        aliases: resolvable_names(guest, config_of(spec, network).iter().flat_map(|c| &c.aliases)),
         // Unrelated services share the ingress network, so it has no task aliases.
         task_aliases: if !is_ingress && task.service_id.is_some() && in_service(task) {
-            task_aliases(state, task, spec)
+            task_aliases(state, task, spec, guest)
         } else {
             Vec::new()
         },
@@ -277,14 +309,16 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
         return None;
     }
     let ports = service.endpoint.ports.iter().filter(|p| is_ingress && p.publish_mode == PublishMode::Ingress && p.published_port != 0);
+    let guest = guest_stack(state, Some(&spec.labels), network);
     Some(NetworkService {
         network,
         service: service.id,
         name: spec.name.clone(),
-        aliases: config.map(|c| c.aliases.clone()).unwrap_or_default(),
+        aliases: resolvable_names(guest, config.iter().flat_map(|c| &c.aliases)),
         mode: spec.endpoint_spec.as_ref().and_then(|e| e.mode).unwrap_or(EndpointMode::Vip),
         vips,
         ports: ports.cloned().collect(),
+        is_guest: guest.is_some(),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Computes the DNS names of a task besides its container name.
 
+use crate::dispatcher::restrictions::resolvable_names;
 use swarm_state::{State, Task};
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::SharedSpec;
@@ -11,10 +12,10 @@ const SHORT_ID_CHARACTERS: usize = 12;
 const LIMITS: Limits = Limits { steps_max: 10_000, bytes_max: 1 << 14, depth_max: 100 };
 
 /// Returns the short container id and the host name from the spec.
-pub(crate) fn task_aliases(state: &State, task: &Task, spec: &SharedSpec) -> Vec<String> {
+pub(crate) fn task_aliases(state: &State, task: &Task, spec: &SharedSpec, guest: Option<&str>) -> Vec<String> {
     let host_name = spec.template.container_spec.as_ref().map(|container| container.hostname.as_str());
     let host_name = host_name.filter(|name| !name.is_empty()).and_then(|name| expand_host_name(name, state, task, spec));
-    short_id(task).map(str::to_owned).into_iter().chain(host_name).collect()
+    short_id(task).map(str::to_owned).into_iter().chain(resolvable_names(guest, &host_name)).collect()
 }
 
 /// Returns `None` until the node has reported the container id. Any other text would let the node choose a DNS name.

@@ -8,10 +8,11 @@ use crate::dispatcher::networks::{
     journal::{Journal, NetworkCursor, NetworkUpdate},
     proxy_table::PROXY_NETWORK,
 };
+use crate::dispatcher::restrictions::task_restriction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta};
+use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta, restriction::Restriction};
 use swarm_state::{State, Task};
 use swarm_types::{ConfigId, NetworkId, NodeId, RegistryAuth, RemoteManager, SecretId, SpecId, TaskId, TaskState};
 
@@ -24,6 +25,7 @@ pub(crate) struct SentAssignments {
     generation: Option<Generation>,
     /// The desired state of each task. Its template and its slot never change.
     tasks: BTreeMap<TaskId, TaskState>,
+    restrictions: BTreeMap<TaskId, Arc<Restriction>>,
     specs: BTreeSet<SpecId>,
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
@@ -103,7 +105,11 @@ impl SentAssignments {
         self.withhold_shutdowns(state, &update.cursor, &mut desired);
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = self.generation.filter(|_| !complete);
-        let is_changed = |task: &AssignedTask| from.is_none() || self.tasks.get(&task.id) != Some(&task.desired_state);
+        let is_changed = |task: &AssignedTask| {
+            from.is_none()
+                || self.tasks.get(&task.id) != Some(&task.desired_state)
+                || self.restrictions.get(&task.id) != task.restriction.as_ref()
+        };
         let changed: Vec<AssignedTask> = desired.values().filter(|task| is_changed(task)).cloned().collect();
         let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
         let payloads = self.payloads(state, &desired, from.is_none());
@@ -117,6 +123,7 @@ impl SentAssignments {
         let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
         (self.generation, self.specs) = (Some(generation), specs);
         self.tasks = desired.values().map(|task| (task.id, task.desired_state)).collect();
+        self.restrictions = desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
         Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
     }
 
@@ -219,6 +226,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
         generic_resources: task.generic_resources.to_vec(),
+        restriction: task_restriction(state, task),
     }
 }
 

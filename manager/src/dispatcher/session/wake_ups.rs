@@ -72,9 +72,9 @@ async fn record_entries(
             }
             Err(RecvError::Closed) => return,
         };
-        let proxy = shared.journal.lock().expect("the lock is not poisoned").proxy.clone();
+        let tables = shared.journal.lock().expect("the lock is not poisoned").tables.clone();
         // Computed outside the journal's lock, which the sessions need.
-        let effect = EntryEffect::of(&committed, &proxy);
+        let effect = EntryEffect::of(&committed, &tables);
         let nodes = effect.nodes.clone();
         let networks = effect.networks.clone();
         let changes_data_path = effect.changes_data_path();

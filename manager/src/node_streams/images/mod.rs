@@ -62,7 +62,7 @@ impl NodeStreams {
             return Ok(FindImageResponse { is_sharing_on, ..FindImageResponse::default() });
         }
         check_caller(&state, caller, &name, grant.as_ref())?;
-        let query = ImageQuery { name, accepts_registry_digest };
+        let query = ImageQuery::new(&name, accepts_registry_digest).for_search(kind);
         let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService) && role_of(&state, caller) == Role::Manager;
         let filter = SourceFilter { name: &query.name, caller, accepts_any_platform: is_client, is_for_registry };
         let select = |mut response: FindImageResponse| {
@@ -74,7 +74,7 @@ impl NodeStreams {
         if is_client {
             response.deployed = deployed_builds(&state, &query.name);
         }
-        if response.sources.is_empty() && accepts_registry_digest && kind == SearchKind::ForTask {
+        if response.sources.is_empty() && accepts_registry_digest && matches!(kind, SearchKind::ForTask | SearchKind::ForRestrictedTask) {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
                 Some(node) => response.puller = Some(hostname(&state, node)),
                 // The puller may have finished after the start of a shared search.
@@ -143,7 +143,7 @@ impl NodeStreams {
         if name.digest().is_none() && !is_trusted {
             return Err(CallError::new(StatusCode::FORBIDDEN, format!("the tag {name} of a worker does not count; see --image-sharing")));
         }
-        let query = ImageQuery { name, accepts_registry_digest: is_trusted };
+        let query = ImageQuery::new(&name, is_trusted);
         // The source keeps its connection until the caller has read all bytes.
         let (reading_tx, reading_rx) = oneshot::channel::<()>();
         let to_node = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>().take_until(reading_rx));

@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_worker_is_not_trusted_on_its_own_claim() {
         for (image, expected) in [("shop", vec![(node(1), true)]), ("shop@1", vec![(node(1), false), (node(2), false)])] {
-            let query = ImageQuery { name: name(image), accepts_registry_digest: false };
+            let query = ImageQuery::new(&name(image), false);
             let admitted = admit_sources(&state(), &query, vec![source(1), source(2)]);
             assert_eq!(Vec::from_iter(admitted.iter().map(|source| (source.node, source.is_trusted))), expected, "{image}");
         }

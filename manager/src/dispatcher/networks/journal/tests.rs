@@ -52,7 +52,7 @@ impl World {
         assert!(applied.results[0].is_ok(), "{:?}", applied.results);
         let events: Vec<Event> = applied.events;
         let committed = crate::store::Committed { index, events, state: self.state.clone(), replaced: false };
-        self.journal.push(&self.state, EntryEffect::of(&committed, &self.journal.proxy));
+        self.journal.push(&self.state, EntryEffect::of(&committed, &self.journal.tables));
     }
 
     /// Stores task `n` on node `on`, attached to one of the networks.

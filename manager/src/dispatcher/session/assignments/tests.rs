@@ -33,7 +33,7 @@ impl World {
         let applied = self.state.apply(index, vec![Batch { by, guards: vec![], changes }]);
         assert!(applied.results[0].is_ok(), "{applied:?}");
         let committed = Committed { index, events: applied.events, state: self.state.clone(), replaced: false };
-        self.journal.push(&self.state, EntryEffect::of(&committed, &self.journal.proxy));
+        self.journal.push(&self.state, EntryEffect::of(&committed, &self.journal.tables));
     }
 }
 
