@@ -3,6 +3,7 @@
 mod long_query;
 
 pub(crate) use long_query::LongQuery;
+pub(crate) use swarm_rpc::node_stream::ByteStream;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
@@ -20,7 +21,6 @@ use std::{
 };
 use swarm_protocol::ErrorBody;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
     time::timeout,
 };
@@ -109,9 +109,6 @@ impl BackendError {
         Self::Broken { endpoint: endpoint.clone(), source: Box::new(source) }
     }
 }
-
-pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, BackendError> {
     let failed = |source| BackendError::Connect { endpoint: endpoint.clone(), source };

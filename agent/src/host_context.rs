@@ -3,6 +3,7 @@
 use super::paths::Paths;
 use crate::{
     config::Config, doctor::Doctor, executor::Executor, images::Images, metrics::Metrics, network::Networks, streams::calls::StreamSender,
+    task_sockets::TaskSockets,
 };
 use std::sync::Arc;
 use swarm_types::NodeDescription;
@@ -18,6 +19,7 @@ pub(crate) struct HostContext {
     pub(crate) doctor: Arc<Doctor>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) streams_tx: StreamSender,
+    pub(crate) task_sockets: Arc<TaskSockets>,
     /// The node description without its TLS information.
     pub(crate) description: watch::Receiver<Option<NodeDescription>>,
     /// Explains that the engine cannot reach the network driver. Empty otherwise.

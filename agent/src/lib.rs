@@ -16,6 +16,7 @@ mod paths;
 mod socket_file;
 mod streams;
 mod task_labels;
+mod task_sockets;
 mod usage;
 mod watch_ext;
 

@@ -20,6 +20,8 @@ pub(crate) struct Paths {
     pub(crate) worker: PathBuf,
     /// The mount point of the tmpfs for secrets and configs.
     pub(crate) files: PathBuf,
+    /// The sockets of the tasks with a service account.
+    pub(crate) task_sockets: PathBuf,
     /// Generated `resolv.conf` files of containers.
     pub(crate) resolvers: PathBuf,
     pub(crate) manager: ManagerDir,
@@ -41,6 +43,7 @@ impl Paths {
             lock: state_dir.join("agent.lock"),
             worker: state_dir.join("worker"),
             files: state_dir.join("files"),
+            task_sockets: state_dir.join("task-sockets"),
             resolvers: state_dir.join("resolvers"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),

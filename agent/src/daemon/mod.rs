@@ -148,6 +148,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let host = HostContext {
         metrics,
         streams_tx,
+        task_sockets: executor.task_sockets.clone().expect("`prepare_containers` sets them"),
         doctor: Arc::clone(&doctor),
         config: config.clone(),
         paths: paths.clone(),
@@ -204,6 +205,7 @@ fn prepare_containers(
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
+    let executor = executor.with_task_sockets(paths.task_sockets.clone());
     let executor = Arc::new(
         executor.with_images(images).with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );

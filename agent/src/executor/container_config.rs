@@ -14,7 +14,7 @@ use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment};
 use swarm_template::{Functions, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,
-    RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId, access::ServiceAccount,
 };
 
 /// Docker's default.
@@ -76,6 +76,7 @@ pub struct ContainerConfig {
     pub host_ports: Vec<PortConfig>,
     /// The host-mode ports that the agent publishes, because the task is on the ingress network.
     pub mesh_ports: Vec<PortConfig>,
+    pub has_service_account: bool,
     /// Secrets and configs. The worker adds them just before it creates the container.
     pub files: Vec<TaskFile>,
     /// Skips the pull of an image that is already on the host.
@@ -134,6 +135,7 @@ impl ContainerConfig {
             attachments,
             host_ports,
             mesh_ports,
+            has_service_account: ServiceAccount::rights(&shared.service_labels).is_some(),
             files: Vec::new(),
             prefer_offline_image,
             registry_auth: None,

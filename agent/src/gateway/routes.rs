@@ -129,7 +129,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/containers/{path}/start", HOST, Deploy, StartContainer),
     route("POST", "/containers/{path}/restart", HOST, Deploy, StartContainer),
     // Images.
-    route("GET", "/distribution/{path}/json", HOST_CLUSTER, Deploy, Distribution),
+    route("GET", "/distribution/{path}/json", ALL, Deploy, Distribution),
     route("GET", "/images/json", HOST_NODE, Read, Engine),
     route("GET", "/images/json", CLUSTER, Read, Merge(MergedRequest::Images)),
     route("GET", "/images/{path}/json", HOST_NODE, Read, Engine),

@@ -7,6 +7,7 @@ mod attachment_client;
 mod lifecycle;
 mod manager;
 mod session_runner;
+mod task_tunnels;
 
 pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_orphaned_manager};
 pub(crate) use session_runner::open_worker;

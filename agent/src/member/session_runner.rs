@@ -1,6 +1,6 @@
 //! Opens the worker, then maintains the session with a manager and serves the calls for logs, streams and images.
 
-use super::attachment_client::AttachmentClient;
+use super::{attachment_client::AttachmentClient, task_tunnels::serve_task_sockets};
 use crate::{
     chain,
     doctor::ManagerChecks,
@@ -118,11 +118,13 @@ impl SessionRunner {
             state: Arc::clone(&self.state),
             stop: self.stop,
         };
+        let task_tunnels = serve_task_sockets(&self.host.task_sockets, dialer.clone(), self.state.subscribe());
         let accepted = notify_networks_of_sessions(self.state, Arc::new(calls), self.host.networks);
         // Streams survive a reconnect. They stop only with the session loop.
         tokio::select! {
             () = session.run() => {}
             () = accepted => {}
+            () = task_tunnels => {}
             () = hints.run() => {}
             () = checks.monitor_paths() => {}
             () = logs.run(log_subscriptions_rx) => {}

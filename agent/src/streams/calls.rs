@@ -3,17 +3,17 @@
 use crate::{
     backend::ByteStream,
     chain,
-    streams::{
-        manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
-        node_stream::{QUEUED_CHUNKS_MAX, node_stream},
-    },
+    streams::manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
 };
 use futures_util::StreamExt as _;
 use http::Method;
 use http_body_util::BodyExt as _;
 use std::time::Duration;
 use swarm_protocol::{node_stream::StreamCall, paths};
-use swarm_rpc::{ConnectOptions, Connection, RpcError};
+use swarm_rpc::{
+    ConnectOptions, Connection, RpcError,
+    node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+};
 use swarm_types::NodeId;
 use tokio::{
     sync::mpsc,

@@ -2,4 +2,3 @@
 
 pub(crate) mod calls;
 pub(crate) mod manager_dialer;
-pub(crate) mod node_stream;

@@ -16,6 +16,7 @@ mod image;
 mod logs;
 mod networks;
 mod node_local;
+mod service_account;
 mod socket_mounts;
 mod stand_ins;
 mod standalone;
@@ -29,7 +30,7 @@ use super::{
     LogChunks, TaskFile,
 };
 use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
-use crate::{Endpoint, images::Images, network::NetworkStatus};
+use crate::{Endpoint, images::Images, network::NetworkStatus, task_sockets::TaskSockets};
 use bollard::{
     Docker,
     errors::Error as BollardError,
@@ -47,7 +48,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -86,6 +87,7 @@ pub struct DockerExecutor {
     client: EngineClient,
     images: image::ImagePuller,
     files: Option<TaskFiles>,
+    pub(crate) task_sockets: Option<Arc<TaskSockets>>,
     create_permits: Semaphore,
     start_permits: Semaphore,
     stop_permits: Semaphore,
@@ -108,6 +110,7 @@ impl DockerExecutor {
             client: EngineClient::new(docker_host)?,
             images: image::ImagePuller::default(),
             files: None,
+            task_sockets: None,
             create_permits: Semaphore::new(cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX)),
             start_permits: Semaphore::new((cores + 1).min(CONCURRENT_STARTS_MAX)),
             stop_permits: Semaphore::new(CONCURRENT_STOPS_MAX),
@@ -131,6 +134,11 @@ impl DockerExecutor {
     #[must_use]
     pub fn with_files(self, directory: PathBuf) -> Self {
         Self { files: Some(TaskFiles::new(directory)), ..self }
+    }
+
+    /// Without this directory, the executor rejects tasks with a service account.
+    pub(crate) fn with_task_sockets(self, directory: PathBuf) -> Self {
+        Self { task_sockets: Some(Arc::new(TaskSockets::new(directory))), ..self }
     }
 
     /// Lets the executor fetch images from other nodes.
@@ -180,7 +188,8 @@ impl DockerExecutor {
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
-        let files = self.file_mounts(config).await?;
+        let mut files = self.file_mounts(config).await?;
+        files.extend(service_account::socket_mount(self, config)?);
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
@@ -346,28 +355,28 @@ impl Executor for DockerExecutor {
 
     fn remove_files(&self, task: TaskId) -> ExecutorFuture<'_, ()> {
         Box::pin(async move {
-            match &self.files {
-                Some(files) => files.remove(task).await,
-                None => Ok(()),
+            if let Some(files) = &self.files {
+                files.remove(task).await?;
             }
+            service_account::remove_sockets(self, |sockets| sockets.remove(task))
         })
     }
 
     fn remove_stale_files<'a>(&'a self, tasks: &'a BTreeSet<TaskId>) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
-            match &self.files {
-                Some(files) => files.retain(tasks).await,
-                None => Ok(()),
+            if let Some(files) = &self.files {
+                files.retain(tasks).await?;
             }
+            service_account::remove_sockets(self, |sockets| sockets.retain(tasks))
         })
     }
 
     fn remove_all_files(&self) -> ExecutorFuture<'_, ()> {
         Box::pin(async move {
-            match &self.files {
-                Some(files) => files.clear().await,
-                None => Ok(()),
+            if let Some(files) = &self.files {
+                files.clear().await?;
             }
+            service_account::remove_sockets(self, TaskSockets::clear)
         })
     }
 
@@ -377,7 +386,9 @@ impl Executor for DockerExecutor {
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
             let Some(inspected) = inspected else { return Ok(None) };
             node_local::ensure_mesh_replies(&inspected).await;
-            self.api_sockets.container_with_health(&inspected).map(|container| self.check_files(&inspected, container)).transpose()
+            let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
+            service_account::restore_socket(self, &inspected, &mut container).await?;
+            self.check_files(&inspected, container).map(Some)
         })
     }
 

@@ -10,10 +10,7 @@ use crate::{
     backend::{self, BackendError, BufferedResponse, ByteStream, Endpoint},
     chain,
     membership::Membership,
-    streams::{
-        manager_dialer::chunk_body,
-        node_stream::{QUEUED_CHUNKS_MAX, node_stream},
-    },
+    streams::manager_dialer::chunk_body,
 };
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -33,6 +30,10 @@ use swarm_protocol::{
     node_stream::{AccessRecord, ContainerLocation},
     paths,
 };
+use swarm_rpc::{
+    exec_stream::BrokenExecs,
+    node_stream::{QUEUED_CHUNKS_MAX, node_stream},
+};
 use swarm_types::NodeId;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -42,8 +43,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds the memory that one response of a node takes.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// The oldest is forgotten first. A client inspects its exec right after the stream ends.
-const BROKEN_EXECS_MAX: usize = 4096;
 /// The oldest is forgotten first, and is then found by a search.
 const CREATED_CONTAINERS_MAX: usize = 1024;
 
@@ -51,15 +50,14 @@ const CREATED_CONTAINERS_MAX: usize = 1024;
 pub(crate) struct NodeClient {
     manager: Endpoint,
     membership: Arc<dyn Membership>,
-    /// The execs whose stream broke. The docker CLI would take the end of such a stream for success.
-    broken_execs: Arc<Mutex<VecDeque<String>>>,
+    broken_execs: BrokenExecs,
     /// The containers that the cluster socket has created on other nodes. The next requests for them need no search.
     created: Arc<Mutex<VecDeque<ContainerLocation>>>,
 }
 
 impl NodeClient {
     pub(crate) fn new(manager: Endpoint, membership: Arc<dyn Membership>) -> Self {
-        Self { manager, membership, broken_execs: Arc::default(), created: Arc::default() }
+        Self { manager, membership, broken_execs: BrokenExecs::default(), created: Arc::default() }
     }
 
     /// Posts to a route of the manager's private socket.
@@ -83,13 +81,11 @@ impl NodeClient {
             let response = backend::collect(&self.manager, response, RESPONSE_BYTES_MAX).await;
             return Err(response.map_or_else(|error| manager_failure(&error), |response| error_of(&response)));
         }
-        let broken_execs = Arc::clone(&self.broken_execs);
+        let broken_execs = self.broken_execs.clone();
         Ok(node_stream(response.into_body().into_data_stream().map_err(io::Error::other), outgoing_tx, move |error| {
             tracing::warn!(%node, error = %chain(error), "the stream to a node broke");
-            let mut execs = broken_execs.lock().expect("the lock is not poisoned");
-            execs.extend(exec);
-            if execs.len() > BROKEN_EXECS_MAX {
-                execs.pop_front();
+            if let Some(id) = exec {
+                broken_execs.insert(id);
             }
         }))
     }
@@ -177,7 +173,7 @@ impl NodeClient {
     }
 
     pub(crate) fn is_exec_broken(&self, id: &str) -> bool {
-        self.broken_execs.lock().expect("the lock is not poisoned").iter().any(|broken| broken == id)
+        self.broken_execs.contains(id)
     }
 }
 

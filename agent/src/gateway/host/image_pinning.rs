@@ -21,8 +21,11 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use swarm_protocol::Caller;
-use swarm_protocol::images::{ImageName, SearchKind};
+use swarm_protocol::{
+    Caller,
+    images::{ImageName, SearchKind},
+    node_stream::REGISTRY_ONLY_FLAG,
+};
 use swarm_types::{
     Platform,
     distribution::{Distribution, unpinned_warning},
@@ -47,7 +50,8 @@ impl ImagePinning {
         reference: &str,
     ) -> Result<Response<Body>, ApiError> {
         let response = self.engine.forward(request, target).await?;
-        let Some(name) = ImageName::parse(reference).filter(|_| !response.status().is_success()) else { return Ok(response) };
+        let may_pin = !response.status().is_success() && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
+        let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else { return Ok(response) };
         Ok(self.pin_to_cluster(&name).await.map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))
     }
 

@@ -7,14 +7,8 @@ use super::{
 use crate::backend::{self, BackendError, ByteStream, Endpoint};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt as _;
-use hyper::{
-    body::Incoming,
-    upgrade::{self, OnUpgrade},
-};
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-const INPUT_BUFFER_BYTES: usize = 32 << 10;
+use hyper::{body::Incoming, upgrade};
+use swarm_rpc::exec_stream::splice;
 
 /// An upgrade request keeps `Connection` and `Upgrade`.
 const HOP_BY_HOP_HEADERS: [HeaderName; 6] = [
@@ -47,7 +41,7 @@ pub(crate) async fn forward_on(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let server = upgrade::on(&mut response);
         if let Some(client) = client {
-            tokio::spawn(join(client, server));
+            tokio::spawn(splice(client, server));
         }
         if !is_implicit_upgrade {
             return Ok(response.map(|_| reply::empty()));
@@ -81,38 +75,6 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap, is_upgrade: bool) {
     let of_upgrade = |name: &HeaderName| *name == header::CONNECTION || *name == header::UPGRADE;
     for name in HOP_BY_HOP_HEADERS.iter().filter(|name| !(is_upgrade && of_upgrade(name))) {
         headers.remove(name);
-    }
-}
-
-/// Copies bytes in both directions until both are closed. Propagates a half-close.
-async fn join(client: OnUpgrade, server: OnUpgrade) {
-    let (client, server) = match tokio::try_join!(client, server) {
-        Ok(both) => both,
-        Err(error) => {
-            tracing::debug!(%error, "a connection broke during its upgrade");
-            return;
-        }
-    };
-    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
-    let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
-    let input = async {
-        let mut buffer = vec![0; INPUT_BUFFER_BYTES];
-        loop {
-            let length = from_client.read(&mut buffer).await?;
-            let written = if length == 0 { to_server.shutdown().await } else { to_server.write_all(&buffer[..length]).await };
-            // A process may exit without reading its input. The rest of its output must still arrive.
-            if length == 0 || written.is_err() {
-                return Ok(());
-            }
-        }
-    };
-    let output = async {
-        let copied = tokio::io::copy(&mut from_server, &mut to_client).await;
-        // Unread input makes the engine's close a reset, which is not a failure of the stream to the client.
-        to_client.shutdown().await.and(copied)
-    };
-    if let Err(error) = tokio::try_join!(input, output) {
-        tracing::trace!(%error, "an upgraded connection broke");
     }
 }
 

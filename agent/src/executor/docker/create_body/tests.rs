@@ -26,6 +26,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         node_local: vec![],
         host_ports: vec![],
         mesh_ports: vec![],
+        has_service_account: false,
         files: vec![],
         prefer_offline_image: false,
         registry_auth: None,

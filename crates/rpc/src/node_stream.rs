@@ -1,8 +1,7 @@
-//! One end of a byte stream between two agents. [`swarm_protocol::node_stream`] describes the protocol.
+//! One end of a byte stream between two nodes. [`swarm_protocol::node_stream`] describes the protocol.
 //!
 //! Invariant: a read returns the end of the data only after the other end has shut down its sending half. Every other end is an error.
 
-use crate::backend::ByteStream;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
 use std::{
@@ -11,14 +10,20 @@ use std::{
     task::{Context, Poll, ready},
 };
 use swarm_protocol::node_stream::CHUNK_BYTES_MAX;
-use tokio::{io::AsyncWrite, sync::mpsc};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::mpsc,
+};
 use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader, sync::PollSender};
 
 /// A writer waits while this many chunks are queued.
-pub(crate) const QUEUED_CHUNKS_MAX: usize = 2;
+pub const QUEUED_CHUNKS_MAX: usize = 2;
+
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Decodes `incoming` and encodes into `outgoing_tx`. Calls `on_break` before a read returns an error.
-pub(crate) fn node_stream(
+pub fn node_stream(
     incoming: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     outgoing_tx: mpsc::Sender<Bytes>,
     on_break: impl FnOnce(&io::Error) + Send + 'static,
@@ -79,15 +84,16 @@ impl AsyncWrite for ChunkWriter {
 mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio_stream::wrappers::ReceiverStream;
 
     #[tokio::test]
     async fn only_a_shutdown_is_the_end_of_the_data() {
         for shuts_down in [true, false] {
-            let (chunks_tx, chunks_rx) = mpsc::channel(8);
+            let (chunks_tx, mut chunks_rx) = mpsc::channel(8);
             let (broken_tx, mut broken_rx) = tokio::sync::oneshot::channel();
             let mut near = node_stream(stream::pending(), chunks_tx, |_| ());
-            let mut far = node_stream(ReceiverStream::new(chunks_rx).map(Ok), mpsc::channel(1).0, |_| broken_tx.send(()).unwrap());
+            let mut far = node_stream(stream::poll_fn(move |context| chunks_rx.poll_recv(context)).map(Ok), mpsc::channel(1).0, |_| {
+                broken_tx.send(()).unwrap()
+            });
             let sent = vec![7; 2 * CHUNK_BYTES_MAX + 1];
             let mut received = Vec::new();
             near.write_all(&sent).await.unwrap();

@@ -1,0 +1,182 @@
+//! Listens on one socket for each task with a service account. `member/task_tunnels.rs` leads the connections to a manager.
+//!
+//! Invariants:
+//! - The socket is the credential. Every user of the container may connect, and only root can reach its directory on the host.
+//! - Each task has a few connections of its own, so other tasks cannot lock it out.
+
+mod remount;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    },
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+use swarm_files::{ignore_not_found, remove_if_exists};
+use swarm_types::TaskId;
+use tokio::{
+    net::{UnixListener, UnixStream},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Further connections of a task wait in the backlog of its socket.
+const TASK_CONNECTIONS_MAX: usize = 32;
+/// This many connections of each task do not count against [`SHARED_CONNECTIONS_MAX`].
+const RESERVED_CONNECTIONS: usize = 4;
+/// Further connections of the node's tasks wait.
+const SHARED_CONNECTIONS_MAX: usize = 128;
+/// `accept` fails when descriptors are exhausted. An immediate retry would spin.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(crate) struct TaskSockets {
+    dir: PathBuf,
+    /// The lock also guards the directory.
+    sockets: Mutex<BTreeMap<TaskId, TaskSocket>>,
+    shared_permits: Arc<Semaphore>,
+    connections_tx: mpsc::Sender<TaskConnection>,
+    connections_rx: tokio::sync::Mutex<mpsc::Receiver<TaskConnection>>,
+}
+
+struct TaskSocket {
+    /// Whether the container may still mount the socket of a previous agent process.
+    needs_remount: bool,
+    _accept_loop: AbortOnDropHandle<()>,
+}
+
+pub(crate) struct TaskConnection {
+    pub(crate) task: TaskId,
+    pub(crate) stream: UnixStream,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl TaskSockets {
+    pub(crate) fn new(dir: PathBuf) -> Self {
+        let (connections_tx, connections_rx) = mpsc::channel(1);
+        let shared_permits = Arc::new(Semaphore::new(SHARED_CONNECTIONS_MAX));
+        Self { dir, sockets: Mutex::default(), shared_permits, connections_tx, connections_rx: connections_rx.into() }
+    }
+
+    pub(crate) fn path(&self, task: TaskId) -> PathBuf {
+        self.dir.join(task.as_str())
+    }
+
+    /// Waits for a connection of any task. Cancel-safe.
+    pub(crate) async fn accept(&self) -> TaskConnection {
+        self.connections_rx.lock().await.recv().await.expect("this value holds a sender")
+    }
+
+    /// `has_container` says that a container may mount the path already.
+    pub(crate) fn ensure_listening(&self, task: TaskId, has_container: bool) -> io::Result<()> {
+        let mut sockets = self.lock();
+        if sockets.contains_key(&task) {
+            return Ok(());
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        let path = self.path(task);
+        let was_bound = ignore_not_found(fs::remove_file(&path))?.is_some();
+        // The address of a socket has at most 107 bytes, and the path of the state directory may be long.
+        let dir = fs::File::open(&self.dir)?;
+        let listener = UnixListener::bind(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
+        let accept_loop = tokio::spawn(accept_connections(task, listener, Arc::clone(&self.shared_permits), self.connections_tx.clone()));
+        sockets.insert(task, TaskSocket { needs_remount: has_container || was_bound, _accept_loop: AbortOnDropHandle::new(accept_loop) });
+        Ok(())
+    }
+
+    /// Gives a running container the socket of this agent process.
+    pub(crate) async fn ensure_mounted(&self, task: TaskId, container_id: &str, pid: i64) -> io::Result<()> {
+        if self.lock().get(&task).is_some_and(|socket| socket.needs_remount) {
+            remount::remount(self.path(task), container_id, pid).await?;
+            self.lock().entry(task).and_modify(|socket| socket.needs_remount = false);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove(&self, task: TaskId) -> io::Result<()> {
+        let mut sockets = self.lock();
+        sockets.remove(&task);
+        remove_if_exists(&self.path(task))
+    }
+
+    /// Removes the sockets of a previous agent process, except those of `tasks`.
+    pub(crate) fn retain(&self, tasks: &BTreeSet<TaskId>) -> io::Result<()> {
+        let sockets = self.lock();
+        for entry in ignore_not_found(fs::read_dir(&self.dir))?.into_iter().flatten() {
+            let entry = entry?;
+            if TaskId::parse(&entry.file_name().to_string_lossy()).is_ok_and(|task| !tasks.contains(&task) && !sockets.contains_key(&task))
+            {
+                remove_if_exists(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        let mut sockets = self.lock();
+        sockets.clear();
+        ignore_not_found(fs::remove_dir_all(&self.dir)).map(drop)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, TaskSocket>> {
+        self.sockets.lock().expect("the lock is not poisoned")
+    }
+}
+
+async fn accept_connections(task: TaskId, listener: UnixListener, shared: Arc<Semaphore>, connections_tx: mpsc::Sender<TaskConnection>) {
+    let [all, reserved] = [TASK_CONNECTIONS_MAX, RESERVED_CONNECTIONS].map(|count| Arc::new(Semaphore::new(count)));
+    loop {
+        let task_permit = acquire(&all).await;
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%task, %error, "could not accept a connection on the socket of a task");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        let node_permit = tokio::select! {
+            biased;
+            permit = acquire(&reserved) => permit,
+            permit = acquire(&shared) => permit,
+        };
+        if connections_tx.send(TaskConnection { task, stream, _permits: [task_permit, node_permit] }).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_owned().await.expect("the semaphore is never closed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_at_its_limit_delays_no_other_task() {
+        let dir = tempfile::tempdir().unwrap();
+        let sockets = TaskSockets::new(dir.path().join("s"));
+        let [greedy, other] = [1, 2].map(|byte| TaskId::from_random([byte; 16]));
+        let connect = |task| {
+            sockets.ensure_listening(task, false).unwrap();
+            std::os::unix::net::UnixStream::connect(sockets.path(task)).unwrap()
+        };
+        let _clients = [greedy; TASK_CONNECTIONS_MAX + 1].map(connect);
+        let mut open = futures_util::future::join_all([(); TASK_CONNECTIONS_MAX].map(|()| sockets.accept())).await;
+        sockets.shared_permits.forget_permits(SHARED_CONNECTIONS_MAX);
+        let _client = connect(other);
+        assert_eq!(sockets.accept().await.task, other);
+        open.pop();
+        assert_eq!(sockets.accept().await.task, greedy);
+
+        TaskSockets::new(sockets.dir.clone()).retain(&[other].into()).unwrap();
+        assert_eq!([greedy, other].map(|task| sockets.path(task).exists()), [false, true]);
+    }
+}

@@ -1,0 +1,62 @@
+//! Relays the raw stream of an exec or an attach.
+
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+const INPUT_BUFFER_BYTES: usize = 32 << 10;
+/// The oldest is forgotten first. A client inspects its exec right after the stream ends.
+const BROKEN_EXECS_MAX: usize = 4096;
+
+/// Copies bytes in both directions until both are closed. Propagates a half-close.
+pub async fn splice(client: OnUpgrade, server: OnUpgrade) {
+    let (client, server) = match tokio::try_join!(client, server) {
+        Ok(both) => both,
+        Err(error) => {
+            tracing::debug!(%error, "a connection broke during its upgrade");
+            return;
+        }
+    };
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
+    let input = async {
+        let mut buffer = vec![0; INPUT_BUFFER_BYTES];
+        loop {
+            let length = from_client.read(&mut buffer).await?;
+            let written = if length == 0 { to_server.shutdown().await } else { to_server.write_all(&buffer[..length]).await };
+            // A process may exit without reading its input. The rest of its output must still arrive.
+            if length == 0 || written.is_err() {
+                return Ok(());
+            }
+        }
+    };
+    let output = async {
+        let copied = tokio::io::copy(&mut from_server, &mut to_client).await;
+        // Unread input makes the engine's close a reset, which is not a failure of the stream to the client.
+        to_client.shutdown().await.and(copied)
+    };
+    if let Err(error) = tokio::try_join!(input, output) {
+        tracing::trace!(%error, "an upgraded connection broke");
+    }
+}
+
+/// The ids of the execs whose stream broke. The docker CLI would take the end of such a stream for success.
+#[derive(Clone, Default)]
+pub struct BrokenExecs(Arc<Mutex<VecDeque<String>>>);
+
+impl BrokenExecs {
+    pub fn insert(&self, id: String) {
+        let mut execs = self.0.lock().expect("the lock is not poisoned");
+        execs.truncate(BROKEN_EXECS_MAX - 1);
+        execs.push_front(id);
+    }
+
+    #[must_use]
+    pub fn contains(&self, id: &str) -> bool {
+        self.0.lock().expect("the lock is not poisoned").iter().any(|broken| broken == id)
+    }
+}
