@@ -50,6 +50,134 @@ paths:
         "400":
           $ref: "#/components/responses/Error"
           description: The scope is unknown.
+  /swarm/login:
+    post:
+      operationId: login
+      x-served-by: manager
+      summary: Check a credential and record a login
+      description: Only the API port serves it. Other requests need no login before them.
+      responses:
+        "200":
+          description: The user of the credential.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/User"}
+        "401": {$ref: "#/components/responses/Error"}
+        "429": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/users:
+    get:
+      operationId: listUsers
+      x-served-by: manager
+      summary: List users
+      description: An admin of named stacks sees only the users whose rights its own include.
+      responses:
+        "200":
+          description: The users, sorted by name.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/User"}}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/users/create:
+    post:
+      operationId: createUser
+      x-served-by: manager
+      summary: Create a user with its first credential
+      description: The named stacks of a deployer or an admin become restricted.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/UserCreate"}
+      responses:
+        "201":
+          description: The credential. No later response shows it.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/IssuedCredential"}
+        "400": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/users/{id}:
+    get:
+      operationId: inspectUser
+      x-served-by: manager
+      summary: Inspect a user
+      description: Serves `swarm user inspect`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
+      responses:
+        "200":
+          description: The user.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/User"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+    delete:
+      operationId: removeUser
+      x-served-by: manager
+      summary: Remove a user
+      description: Ends its open streams. Its stacks stay restricted.
+      parameters:
+        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
+      responses:
+        "204":
+          description: The user is removed.
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/users/{id}/update:
+    post:
+      operationId: updateUser
+      x-served-by: manager
+      summary: Replace the rights of a user
+      description: A change ends its open streams. Its credentials stay valid.
+      parameters:
+        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
+        - {name: version, in: query, required: true, description: The current version of the user., schema: {type: integer}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Rights"}
+      responses:
+        "200":
+          description: The rights are stored.
+          content:
+            application/json:
+              schema: {type: object, properties: {Warnings: {type: array, items: {type: string}}}}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/users/{id}/rotate:
+    post:
+      operationId: rotateUser
+      x-served-by: manager
+      summary: Issue a new credential
+      description: Without `Keep`, it revokes the earlier credentials and ends their streams.
+      parameters:
+        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/CredentialRequest"}
+      responses:
+        "200":
+          description: The credential. No later response shows it.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/IssuedCredential"}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/audit:
     get:
       operationId: listAuditRecords
@@ -419,3 +547,53 @@ components:
         Networks: {type: integer, minimum: 0}
         Secrets: {type: integer, minimum: 0}
         Configs: {type: integer, minimum: 0}
+    Rights:
+      type: object
+      description: Has either `Stacks` or `Cluster`.
+      properties:
+        Role: {type: string, enum: [viewer, operator, deployer, admin], default: viewer}
+        Stacks: {type: array, maxItems: 256, items: {type: string}}
+        Cluster: {type: boolean}
+        Allow: {type: array, items: {type: string, enum: [env, configs, logs]}}
+    User:
+      type: object
+      properties:
+        ID: {type: string}
+        Version: {type: object, properties: {Index: {type: integer}}}
+        CreatedAt: {type: string, format: date-time}
+        UpdatedAt: {type: string, format: date-time}
+        Name: {type: string}
+        Rights: {$ref: "#/components/schemas/Rights"}
+        Credentials:
+          type: array
+          items:
+            type: object
+            properties:
+              ID: {type: string}
+              Kind: {type: string, enum: [certificate, token]}
+              CreatedAt: {type: string, format: date-time}
+              ExpiresAt: {type: string, format: date-time}
+    UserCreate:
+      type: object
+      required: [Name, Rights]
+      properties:
+        Name: {type: string, maxLength: 63, pattern: "^[a-z0-9][a-z0-9.@-]*$"}
+        Rights: {$ref: "#/components/schemas/Rights"}
+        Credential: {$ref: "#/components/schemas/CredentialRequest"}
+    CredentialRequest:
+      type: object
+      properties:
+        Kind: {type: string, enum: [certificate, token], default: certificate}
+        Expiry: {type: integer, description: The validity in nanoseconds. Zero stands for 90 days. The maximum is 10 years.}
+        Keep: {type: boolean, description: Keeps the earlier credentials valid. A user can have 8.}
+    IssuedCredential:
+      type: object
+      properties:
+        User: {$ref: "#/components/schemas/User"}
+        ExpiresAt: {type: string, format: date-time}
+        Addresses: {type: array, items: {type: string}, description: "Each `host:port` of the API, the preferred one first."}
+        CACertificate: {type: string, description: The PEM root that verifies the API port.}
+        Certificate: {type: string, description: PEM. Empty for a token.}
+        Key: {type: string, description: PEM. Empty for a token.}
+        Token: {type: string, description: The bearer token. Empty for a certificate.}
+        Warnings: {type: array, items: {type: string}}

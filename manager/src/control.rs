@@ -44,6 +44,8 @@ pub struct Control {
     pub identity: Arc<LiveIdentity>,
     /// The managers of older epochs that still run.
     pub older_managers_rx: watch::Receiver<Vec<Finding>>,
+    /// Why the API port is not open.
+    pub api_fault_rx: watch::Receiver<Option<Finding>>,
     pub authority: Authority,
     pub addresses: watch::Sender<ManagerAddresses>,
     pub dispatcher: Dispatcher,
@@ -92,7 +94,11 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         cluster,
         remote_managers: peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect(),
         warnings: raft.slow_disk_warning().into_iter().chain(raft.restart_warning()).chain(api::swarm_warnings(&state)).collect(),
-        findings: epochs::superseded(&state).into_iter().chain(control.older_managers_rx.borrow().clone()).collect(),
+        findings: epochs::superseded(&state)
+            .into_iter()
+            .chain(control.older_managers_rx.borrow().clone())
+            .chain(control.api_fault_rx.borrow().clone())
+            .collect(),
         clock_fault: raft.clock_fault().map(|fault| fault.to_string()),
         certificate_seal,
         addresses: Some(control.addresses.borrow().clone()),

@@ -4,12 +4,12 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks},
+    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks, users},
     request::ApiRequest,
     status::ApiResult,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
-use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale};
+use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
 use swarm_access::View;
@@ -30,6 +30,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("POST", "/swarm/backup/saved", "backup.saved", Cluster, Write(|c, r| backup::record_saved(c, r).boxed())),
     endpoint("GET", "/swarm/audit", "audit.list", Audit, Read(audit::list)),
     endpoint("POST", AUDIT_RECORDS_PATH, "audit.append", Cluster, Write(|c, r| audit::append(c, r).boxed())),
+    endpoint("GET", "/swarm/users", "user.list", Users, Read(users::list)),
+    endpoint("GET", "/swarm/users/{id}", "user.inspect", Users, Read(users::inspect)),
+    endpoint("POST", "/swarm/users/create", "user.create", Users, Write(|c, r| users::create(c, r).boxed())),
+    endpoint("POST", "/swarm/users/{id}/update", "user.update", Users, Write(|c, r| users::update(c, r).boxed())),
+    endpoint("POST", "/swarm/users/{id}/rotate", "user.rotate", Users, Write(|c, r| users::rotate(c, r).boxed())),
+    endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())),
     endpoint("GET", "/events", "event.list", Right::Read, Stream(events::stream)),
     endpoint("GET", "/nodes", "node.list", Right::Read, LeaderRead(nodes::list)),
     endpoint("GET", "/nodes/{id}", "node.inspect", Right::Read, LeaderRead(nodes::inspect)),
@@ -211,7 +217,9 @@ mod tests {
             }
         }
         let own_endpoints = ENDPOINTS.iter().filter(|endpoint| !DOCKER_PATHS.split(' ').any(|path| path == endpoint.path));
-        let served: BTreeSet<_> = own_endpoints.map(|endpoint| format!("{} {}", endpoint.method, endpoint.path)).collect();
+        let mut served: BTreeSet<_> = own_endpoints.map(|endpoint| format!("{} {}", endpoint.method, endpoint.path)).collect();
+        let own_routes = crate::api::port::routes::ROUTES.iter().filter(|route| route.path.starts_with("/swarm/"));
+        served.extend(own_routes.map(|route| format!("{} {}", route.method, route.path)));
         assert_eq!(served, documented, "ENDPOINTS and docs/reference/openapi.yaml differ");
     }
 

@@ -14,6 +14,7 @@
 
 mod context;
 mod endpoints;
+mod port;
 mod request;
 mod serve;
 mod status;
@@ -24,6 +25,7 @@ mod json_chunks;
 mod admission;
 mod audit;
 mod commit;
+mod credentials;
 mod ineffective;
 mod payload_kind;
 mod resolve;
@@ -33,7 +35,9 @@ mod unsupported;
 mod tests;
 
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
+pub(crate) use credentials::ensure_user_ca;
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
+pub use port::Port;
 pub use serve::router;
 pub use status::ApiError;

@@ -3,7 +3,7 @@
 use super::payload_kind::PayloadKind;
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_state::{Network, Node, Service, Task};
+use swarm_state::{Network, Node, Service, Task, User};
 use swarm_types::{NetworkId, NodeId, PayloadObject, ServiceId, TaskId};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,6 +74,13 @@ pub(super) fn payload<'a, K: PayloadKind>(view: &'a View, input: &str) -> Result
         Some(object) => Ok(object),
         None => single_match(K::NOUN, input, K::all(state).filter(|object| object.id.to_string().starts_with(input)).filter(is_shown)),
     }
+}
+
+/// A prefix of an id does not count, so a mistyped name removes no other user.
+pub(super) fn user<'a>(view: &'a View, input: &str) -> Result<&'a Arc<User>, ResolveError> {
+    let users = view.state.access();
+    let candidates = input.parse().ok().and_then(|id| users.user(id)).into_iter().chain(users.user_named(input));
+    single_match("user", input, candidates.filter(|user| view.principal.rights.includes(&user.api.rights)).take(1))
 }
 
 fn single_match<'a, T>(kind: &'static str, input: &str, mut found: impl Iterator<Item = &'a Arc<T>>) -> Result<&'a Arc<T>, ResolveError> {

@@ -120,7 +120,7 @@ pub(super) async fn record_refusal(context: &Context, refusal: AuditRecord) {
     }
 }
 
-async fn record_in_background(context: &Context, new: AuditRecord) {
+pub(super) async fn record_in_background(context: &Context, new: AuditRecord) {
     let context = context.clone();
     let stored = tokio::spawn(async move {
         if let Err(error) = record(&context, new.clone()).await {
@@ -128,6 +128,19 @@ async fn record_in_background(context: &Context, new: AuditRecord) {
         }
     });
     drop(tokio::time::timeout(RECORD_TIMEOUT, stored).await);
+}
+
+/// Returns a state that includes every acknowledged write. Waits for the end of an election.
+pub(super) async fn current_state(context: &Context) -> ApiResult<swarm_state::State> {
+    let read = async {
+        loop {
+            match linearizable_state(&context.store).await {
+                Err(ApiError::NotLeading) => tokio::time::sleep(RETRY_DELAY).await,
+                result => return result,
+            }
+        }
+    };
+    tokio::time::timeout(LEADER_TIMEOUT, read).await.unwrap_or(Err(ApiError::NoLeader))
 }
 
 async fn run(context: &Context, request: &ApiRequest, endpoint: &Endpoint, is_forwarded: bool) -> ApiResult {
@@ -166,7 +179,13 @@ async fn run_locally(context: &Context, request: &ApiRequest, handler: Handler, 
     let is_local = request.subject == Subject::Local;
     match handler {
         Handler::Stream(handle) if is_local => handle(context, request, &request.authorize(context.store.state())?),
-        Handler::Stream(handle) | Handler::Read(handle) => handle(context, request, &view.await?),
+        Handler::Stream(handle) | Handler::Read(handle) => {
+            let view = view.await?;
+            let mut response = handle(context, request, &view)?;
+            // The port ends a stream when these rights change.
+            response.extensions_mut().insert(view.principal);
+            Ok(response)
+        }
         Handler::FanOutRead(handle) => handle(context, request, &view.await?).await,
         Handler::LeaderRead(handle) => handle(context, request, &leader_view.await?),
         Handler::LeaderFanOutRead(handle) => handle(context, request, &leader_view.await?).await,

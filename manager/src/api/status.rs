@@ -14,7 +14,8 @@ use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_types::{
-    MalformedLabel, NodeId, ServiceId,
+    ApiVersion, MalformedLabel, NodeId, ServiceId,
+    access::Right,
     limits::REQUEST_BYTES_MAX,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
 };
@@ -72,6 +73,26 @@ pub enum LogsError {
     Since(String),
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("the name of a user has up to 63 lower-case letters, digits, '.', '@' and '-', and starts with a letter or a digit")]
+    Name,
+    #[error("user {0} already exists")]
+    Exists(String),
+    #[error("a role applies either to the whole cluster or to between 1 and {0} stacks")]
+    Scope(usize),
+    #[error("invalid stack {0:?} for this role: use up to 63 lower-case letters, digits and '-', and start with a letter or a digit")]
+    Stack(String),
+    #[error("the name of stack {0} differs only in case from that of a stack with grants or a quota")]
+    StackCase(String),
+    #[error("the right '{0}' comes only with a role; env, configs and logs can be allowed separately")]
+    Right(Right),
+    #[error("the expiry of a credential must be positive and at most 10 years")]
+    Expiry,
+    #[error("a user can have at most {0} valid credentials; rotate without --keep to revoke them")]
+    Credentials(usize),
+}
+
 pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
 
 /// The messages are Docker's where it has one.
@@ -83,6 +104,24 @@ pub enum ApiError {
     Unauthenticated(#[from] InvalidCredential),
     #[error(transparent)]
     Denied(#[from] Denial),
+    #[error("too many failed attempts from this address: {0}")]
+    TooManyFailures(InvalidCredential),
+    #[error("this client or its stack has too many {0}; close some and try again")]
+    TooMany(&'static str),
+    #[error("the request was ended because its rights changed, the API port closed, or the manager lost the quorum")]
+    AccessEnded,
+    #[error("client version {0} is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version", oldest = ApiVersion::OLDEST)]
+    VersionTooOld(ApiVersion),
+    #[error("client version {0} is too new. Maximum supported API version is {newest}", newest = ApiVersion::NEWEST)]
+    VersionTooNew(ApiVersion),
+    #[error(transparent)]
+    User(#[from] UserError),
+    #[error(transparent)]
+    Issue(#[from] swarm_pki::IssueError),
+    #[error("port '{0}' is already in use by the API of the managers")]
+    PortOfApi(u16),
+    #[error("the API needs port {port}, which service '{service}' publishes; remove that port or choose another with --api-port")]
+    ApiPortPublished { port: u16, service: String },
     /// Replaces an error that would name the other service.
     #[error("{0} is in use outside of your stacks")]
     InUseElsewhere(String),
@@ -237,6 +276,11 @@ impl ApiError {
             Self::PageNotFound => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::Unauthenticated(_) => WireFormat::Plain(StatusCode::UNAUTHORIZED),
             Self::Denied(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
+            Self::TooManyFailures(_) | Self::TooMany(_) => WireFormat::Plain(StatusCode::TOO_MANY_REQUESTS),
+            Self::AccessEnded => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::User(UserError::Exists(_)) => WireFormat::Plain(StatusCode::CONFLICT),
+            Self::User(_) | Self::VersionTooOld(_) | Self::VersionTooNew(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::PortOfApi(_) | Self::ApiPortPublished { .. } => WireFormat::Rpc(InvalidArgument),
             Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
@@ -307,7 +351,7 @@ impl ApiError {
             Self::DiskFull(_) => WireFormat::Rpc(ResourceExhausted),
             Self::Rotation(RotationError::CurrentRoot(_)) => WireFormat::Rpc(Internal),
             Self::Rotation(_) => WireFormat::Rpc(InvalidArgument),
-            Self::RootCa | Self::Closed(_) | Self::Encode(_) => WireFormat::Rpc(Internal),
+            Self::RootCa | Self::Issue(_) | Self::Closed(_) | Self::Encode(_) => WireFormat::Rpc(Internal),
         }
     }
 

@@ -128,7 +128,7 @@ async fn start(
     if member.finished && !member.forcing {
         raft.suspend();
     }
-    let Modules { handlers, leader_client, events } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
+    let Modules { handlers, leader_client, events, port: api_port } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
     let Handlers { store, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
@@ -140,7 +140,9 @@ async fn start(
         addresses_rx: addresses.subscribe(),
         findings_tx: watch::Sender::default(),
     };
+    let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
+        api_fault_rx,
         identity: Arc::clone(&live),
         older_managers_rx: announcer.findings_tx.subscribe(),
         addresses: addresses.clone(),
@@ -183,6 +185,7 @@ async fn start(
                 loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
                 loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
                 loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
+                loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
                 let dispatcher = dispatcher.clone();

@@ -18,6 +18,7 @@ pub(super) struct Modules {
     pub(super) handlers: Handlers,
     pub(super) leader_client: Arc<LeaderClient>,
     pub(super) events: EventLog,
+    pub(super) port: api::Port,
 }
 
 impl Modules {
@@ -35,6 +36,7 @@ impl Modules {
         let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers))).with_clock(move || clock.clock_fault());
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
+        let port = api::Port::new(context.clone());
         let handlers = Handlers {
             raft: RaftRoutes { node: raft.clone(), membership, node_id },
             ca: authority,
@@ -46,6 +48,6 @@ impl Modules {
             cluster_id: cluster_id.to_string(),
             node_id,
         };
-        Self { handlers, leader_client, events }
+        Self { handlers, leader_client, events, port }
     }
 }

@@ -35,10 +35,11 @@ pub(super) async fn create_cluster(
         return Ok(());
     }
     let now = crate::now();
-    let cluster = swarm_state::Cluster {
+    let mut cluster = swarm_state::Cluster {
         autolock: first_autolock(init),
         ..swarm_state::Cluster::new(new_swarm(identity.cluster_id, &init.request, &new_root.roots, now), new_root.ca_key.clone())
     };
+    crate::api::ensure_user_ca(&mut cluster).context("could not create the CA for users")?;
     let mut node = first_node(config, init, raft.raft_id);
     node.certificate_until = Timestamp::from_system(identity.stored.credentials.identity().not_after);
     node.key_digest = Some(identity.stored.credentials.key().digest());

@@ -6,14 +6,18 @@
 //! - Each stage before the authentication has its own pool, so a connection that stays silent or anonymous never evicts a handshake.
 //! - One node has at most a quarter of all connections.
 
-use super::host_pool::{HostPool, Lease};
-use crate::{call::PeerAddr, quota::Quota};
+use crate::{
+    call::PeerAddr,
+    quota::{
+        Quota, descriptors,
+        host_pool::{HostPool, Lease},
+    },
+};
 use axum::{Router, body::Body};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
-use rustix::process::{Resource, getrlimit};
 use rustls::{ServerConfig, server::Acceptor};
 use std::{
     net::SocketAddr,
@@ -24,14 +28,11 @@ use swarm_pki::Peer;
 use swarm_rpc::{CONNECTION_WINDOW_BYTES, DATA_FRAME_BYTES_MAX, STREAM_WINDOW_BYTES};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     time::timeout,
 };
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tower::ServiceExt;
 
-/// File descriptors that connections leave for the log, snapshots and the private socket.
-const FILES_RESERVED: usize = 256;
 /// The size of each pool. A join needs two short requests.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 256;
 /// Connections of one node; more are closed. An agent has one for its session, and one for each client of its logs or containers.
@@ -59,27 +60,12 @@ pub type LiveTls = Arc<RwLock<Arc<ServerConfig>>>;
 
 /// Accepts connections until the future is dropped.
 pub async fn serve(listener: TcpListener, tls: LiveTls, router: Router) {
-    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
-    let connections_max = files.saturating_sub(FILES_RESERVED).max(files / 2).min(Semaphore::MAX_PERMITS);
+    let connections_max = descriptors::connections_max();
     let share = |divisor: usize, count_max: usize| (connections_max / divisor).clamp(1, count_max);
-    let connections = Arc::new(Semaphore::new(connections_max));
     let [silent, handshakes, anonymous] = [(); 3].map(|()| HostPool::new(share(6, ANONYMOUS_CONNECTIONS_MAX)));
     let server = Arc::new(Server { tls, router, handshakes, anonymous, node_connections: Quota::new(share(4, NODE_CONNECTIONS_MAX)) });
     loop {
-        if connections.available_permits() == 0 {
-            tracing::warn!(connections_max, "new connections wait: raise the manager's limit on open files");
-        }
-        let Ok(permit) = Arc::clone(&connections).acquire_owned().await else { return };
-        let (tcp, from) = match listener.accept().await {
-            // A dual-stack socket reports IPv4 peers by mapped addresses.
-            Ok((tcp, from)) => (tcp, SocketAddr::new(from.ip().to_canonical(), from.port())),
-            Err(error) => {
-                // Descriptors or memory are exhausted. An immediate retry would spin.
-                tracing::warn!(%error, "could not accept a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
+        let (tcp, from, permit) = descriptors::accept(&listener).await;
         let lease = silent.lease(from.ip()).await;
         let server = Arc::clone(&server);
         tokio::spawn(async move {

@@ -6,7 +6,6 @@
 
 mod connections;
 mod dispatcher_routes;
-mod host_pool;
 mod logs_routes;
 mod request_limits;
 

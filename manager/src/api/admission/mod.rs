@@ -3,6 +3,7 @@
 //! Each object type implements the steps in its own file, and omits those that it does not need. The order of the checks is Docker's, so
 //! a request with several mistakes gets the same error. A removal has no spec and calls [`commit`] directly.
 
+mod api_port;
 pub(super) mod network;
 pub(super) mod node;
 pub(super) mod payload;
@@ -12,6 +13,7 @@ pub(super) mod service;
 mod service_spec;
 pub(super) mod swarm;
 mod templates;
+pub(super) mod user;
 
 use super::{
     Context,

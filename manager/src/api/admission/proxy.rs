@@ -9,6 +9,7 @@ use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, S
 
 /// Checks a resolved spec. An error that `existing` already has passes, so that every stored service can be scaled.
 pub(super) fn check_service(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+    super::api_port::check_service(state, spec)?;
     let id = existing.map_or(ServiceId::from_random([0; 16]), |service| service.id);
     let mut errors = list_errors(state, id, spec);
     if let Some(service) = existing.filter(|_| !errors.is_empty()) {

@@ -1,9 +1,10 @@
 //! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
 
-use super::{StatefulSteps, StatelessSteps, proxy};
+use super::{StatefulSteps, StatelessSteps, api_port, proxy};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, linearizable_state, require_cluster},
+    credentials::ensure_user_ca,
     request::ApiRequest,
     status::ApiResult,
 };
@@ -70,7 +71,7 @@ impl StatefulSteps for UpdateSwarm {
     }
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
-        self.spec.proxy.is_some().then_some(&context.ports_lock)
+        (self.spec.proxy.is_some() || self.spec.api.is_some()).then_some(&context.ports_lock)
     }
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<Cluster> {
@@ -86,7 +87,7 @@ impl StatefulSteps for UpdateSwarm {
         self.spec.proxy.as_deref().map_or(Ok(Vec::new()), |settings| proxy::check_settings(state, settings))
     }
 
-    fn plan(&self, _: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
+    fn plan(&self, state: &State, mut cluster: Cluster) -> ApiResult<WritePlan<()>> {
         let mut spec = self.spec.clone();
         // The API shows the stored spec, so it must not contain the signing key.
         spec.ca_config.signing_ca_cert.clear();
@@ -99,7 +100,9 @@ impl StatefulSteps for UpdateSwarm {
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);
+        let guards = api_port::check_settings(state, &spec)?;
         cluster.api.spec = spec;
+        ensure_user_ca(&mut cluster)?;
         cluster.spec_version = Version::default();
         cluster.api.updated_at = crate::now();
         rotate_tokens(&mut cluster.api, self.rotate_worker_token, self.rotate_manager_token)?;
@@ -107,7 +110,7 @@ impl StatefulSteps for UpdateSwarm {
         if let Some((root, cross_signed)) = &self.new_root {
             rotation::begin(&mut cluster, root, cross_signed.clone(), self.now)?;
         }
-        Ok(WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], ()))
+        Ok(WritePlan { guards, ..WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], ()) })
     }
 }
 

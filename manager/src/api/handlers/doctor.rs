@@ -27,6 +27,7 @@ pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult
     findings.push(check_root(&require_cluster(state)?.api.tls_info.trust_root, now));
     findings.extend(check_tasks(state, now));
     findings.extend(crate::proxy::check_routes(state, now));
+    findings.extend(super::users::check_credentials(state, now));
     let responses = context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
     let mut responses: BTreeMap<_, _> = responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
     for node in state.nodes() {

@@ -13,3 +13,4 @@ pub(super) mod routes;
 pub(super) mod services;
 pub(super) mod swarm;
 pub(super) mod tasks;
+pub(super) mod users;

@@ -1,5 +1,8 @@
 //! Limits how much of a resource each peer uses at a time.
 
+pub(crate) mod descriptors;
+pub(crate) mod host_pool;
+
 use bytes::Bytes;
 use std::{
     collections::HashMap,

@@ -20,7 +20,7 @@ const EVICTION_AGE: Duration = Duration::from_secs(2);
 /// The start of a connection, and a sender whose drop evicts it.
 type Connection = (Instant, oneshot::Sender<()>);
 
-pub(super) struct HostPool {
+pub(crate) struct HostPool {
     free: Arc<Semaphore>,
     size: usize,
     /// The connections of each host, oldest first.
@@ -28,18 +28,18 @@ pub(super) struct HostPool {
 }
 
 /// The right to keep one connection open.
-pub(super) struct Lease {
+pub(crate) struct Lease {
     eviction_rx: oneshot::Receiver<()>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl HostPool {
-    pub(super) fn new(size: usize) -> Self {
+    pub(crate) fn new(size: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(size)), size, connections: Mutex::default() }
     }
 
     /// Waits if the pool is full and no host has more than one connection.
-    pub(super) async fn lease(&self, host: IpAddr) -> Lease {
+    pub(crate) async fn lease(&self, host: IpAddr) -> Lease {
         let eviction_rx = self.register(host);
         let evict = async {
             loop {
@@ -87,7 +87,7 @@ impl HostPool {
 
 impl Lease {
     /// Runs `work` to its end, or returns `None` when the connection is evicted.
-    pub(super) async fn run<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             output = work => Some(output),
             _ = &mut self.eviction_rx => None,

@@ -1,0 +1,36 @@
+//! Keeps the services and the API port off each other's ports. A published port would capture the connections of the users.
+
+use crate::api::{ApiError, status::ApiResult};
+use swarm_state::{Guard, State, Table};
+use swarm_types::{PortConfig, PortProtocol, ServiceSpec, SwarmSpec, validate::check_api};
+
+pub(super) fn check_service(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
+    match (state.api_port(), &spec.endpoint_spec) {
+        (Some(api), Some(endpoint)) if publishes(&endpoint.ports, api.port) => Err(ApiError::PortOfApi(api.port)),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the settings as they will be stored.
+pub(super) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Vec<Guard>> {
+    check_api(spec)?;
+    let current = state.api_port().map(|api| api.port);
+    let Some(api) = spec.api.as_ref().filter(|api| api.enabled && Some(api.port) != current) else { return Ok(Vec::new()) };
+    for service in state.services() {
+        let spec = &service.current.spec;
+        if spec
+            .endpoint_spec
+            .iter()
+            .map(|endpoint| &endpoint.ports)
+            .chain([&service.endpoint.ports])
+            .any(|ports| publishes(ports, api.port))
+        {
+            return Err(ApiError::ApiPortPublished { port: api.port, service: spec.name.clone() });
+        }
+    }
+    Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+fn publishes(ports: &[PortConfig], number: u16) -> bool {
+    ports.iter().any(|port| port.protocol == PortProtocol::Tcp && port.published_port == u32::from(number))
+}

@@ -1,0 +1,39 @@
+//! Serves the API to users on a TLS port, and to service accounts on the streams of their nodes.
+//!
+//! Invariants:
+//! - Each request is authenticated before its path is read, so a stranger gets the same response everywhere.
+//! - The port serves only the rows of `ENDPOINTS` and `ROUTES`.
+//! - A response or an upgraded connection ends when the rights under which it began change (`open_request.rs`).
+//! - While the port is off, no socket and no timer exists.
+
+mod listener;
+
+mod connection;
+mod half_close;
+
+mod authentication;
+mod dispatch;
+mod limits;
+mod open_request;
+mod request;
+
+pub(super) mod routes;
+mod system;
+
+use super::Context;
+use std::sync::Arc;
+
+/// The state that all connections share. Cheap to clone.
+#[derive(Clone)]
+pub struct Port {
+    context: Arc<Context>,
+    limits: Arc<limits::Limits>,
+    watchdog: open_request::Watchdog,
+}
+
+impl Port {
+    #[must_use]
+    pub fn new(context: Context) -> Self {
+        Self { watchdog: open_request::Watchdog::new(context.store.clone()), limits: Arc::default(), context: Arc::new(context) }
+    }
+}

@@ -1,0 +1,54 @@
+//! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves them.
+
+use super::{authentication::LOGIN_ACTION, request::PortRequest, system};
+use crate::api::status::ApiResult;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::Method;
+use swarm_types::access::Right;
+
+pub(in crate::api) const ROUTES: &[Route] = &[
+    route("GET", "/_ping", "ping", Right::Read, |_| system::ping().boxed()).without_leader(),
+    route("HEAD", "/_ping", "ping", Right::Read, |_| system::ping().boxed()).without_leader(),
+    route("GET", "/version", "version", Right::Read, |call| system::version(call).boxed()).without_leader(),
+    route("GET", "/info", "info", Right::Read, |call| system::info(call).boxed()),
+    route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()),
+    route("GET", "/networks/host", "network.inspect", Right::Read, |_| system::engine_network("host").boxed()),
+    route("GET", "/networks/bridge", "network.inspect", Right::Read, |_| system::engine_network("bridge").boxed()),
+];
+
+type Handler = fn(PortRequest) -> BoxFuture<'static, ApiResult>;
+
+pub(in crate::api) struct Route {
+    pub(in crate::api) method: &'static str,
+    /// `{id}` stands for one segment, and `{name}` for one or more.
+    pub(in crate::api) path: &'static str,
+    /// The name in the audit log.
+    pub(super) action: &'static str,
+    pub(super) right: Right,
+    pub(super) handler: Handler,
+    /// Whether the handler gets a state with every acknowledged write.
+    pub(super) is_linearizable: bool,
+}
+
+const fn route(method: &'static str, path: &'static str, action: &'static str, right: Right, handler: Handler) -> Route {
+    Route { method, path, action, right, handler, is_linearizable: true }
+}
+
+impl Route {
+    /// Only for a response that has no data of a stack.
+    const fn without_leader(self) -> Self {
+        Self { is_linearizable: false, ..self }
+    }
+
+    fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let Some((prefix, rest)) = self.path.split_once('{') else { return (self.path == path).then_some("") };
+        let (parameter, suffix) = rest.split_once('}')?;
+        let target = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        (!target.is_empty() && (parameter == "name" || !target.contains('/'))).then_some(target)
+    }
+}
+
+/// Returns the route and the value of its parameter. `path` is decoded and has no version.
+pub(super) fn find<'a>(method: &Method, path: &'a str) -> Option<(&'static Route, &'a str)> {
+    ROUTES.iter().filter(|route| route.method == method.as_str()).find_map(|route| Some((route, route.match_path(path)?)))
+}
