@@ -60,6 +60,7 @@ pub(crate) struct Upstream {
 struct Destination<'a> {
     backends: &'a [Backend],
     protocol: UpstreamProtocol,
+    is_grpc: bool,
     passes_host: bool,
     sticky_cookie: Option<&'a StickyCookie>,
 }
@@ -72,21 +73,22 @@ impl Upstream {
     /// Returns the response of a task of the route, or an error page.
     pub(crate) fn forward(&self, route: &Route, request: Request<Body>) -> impl Future<Output = Response<Body>> {
         let sticky_cookie = route.sticky_cookie.as_ref();
+        let is_grpc = headers::is_grpc(request.headers());
         self.send(
-            Destination { backends: &route.backends, protocol: route.protocol, passes_host: route.passes_host, sticky_cookie },
+            Destination { backends: &route.backends, protocol: route.protocol, is_grpc, passes_host: route.passes_host, sticky_cookie },
             request,
         )
     }
 
     /// Like [`Self::forward`], for a request of the proxy itself. The request has a path as its target, and a `Host` header.
     pub(crate) async fn send_to(&self, backend: Backend, request: Request<Body>) -> Response<Body> {
-        self.send(Destination { backends: &[backend], protocol: UpstreamProtocol::Http, passes_host: true, sticky_cookie: None }, request)
-            .await
+        let protocol = UpstreamProtocol::Http;
+        self.send(Destination { backends: &[backend], protocol, is_grpc: false, passes_host: true, sticky_cookie: None }, request).await
     }
 
     async fn send(&self, destination: Destination<'_>, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let is_grpc = headers::is_grpc(&head.headers);
+        let is_grpc = destination.is_grpc;
         let is_http2 = (is_grpc || destination.protocol == UpstreamProtocol::H2c) && !head.headers.contains_key(header::UPGRADE);
         let is_idempotent = head.method.is_idempotent();
         let silence_max = if is_idempotent { SILENCE_BEFORE_REPEAT } else { SILENCE_BEFORE_FAILURE };

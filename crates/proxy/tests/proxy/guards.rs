@@ -1,6 +1,7 @@
 //! The middlewares on a `swarm.route`: with services of the cluster, and behind a load balancer.
 
 use crate::{
+    peers::{Peer, assert_has},
     support::TestProxy,
     traefik::table::{ProxyPorts, respond_as_task, send_request, serve},
 };
@@ -58,4 +59,20 @@ async fn behind_a_trusted_proxy_the_allow_list_judges_the_last_untrusted_address
 async fn a_rewrite_never_sends_a_dot_segment() {
     let proxy = start_with_middleware(&[("replacepath.path", "/a/../b")]).await;
     assert_eq!(curl(&proxy, "https://app.test/").await, "400");
+}
+
+#[tokio::test]
+async fn forwardauth_asks_by_http1_for_a_grpc_request() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://sso:{}/verify", listener.local_addr().unwrap().port());
+    let mut proxy = start_with_middleware(&[("forwardauth.address", &address)]).await;
+    proxy.set_task(1, 1, Readiness::InService);
+    proxy.apply().await;
+    let deny = async {
+        let (mut server, head) = Peer::accept(&listener).await;
+        assert_has(&head, &["GET /verify HTTP/1.1"]);
+        server.write("HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").await;
+    };
+    let (response, ()) = tokio::join!(curl(&proxy, "https://app.test/ -H 'Content-Type: application/grpc'"), deny);
+    assert_eq!(&response[..3], "403");
 }
