@@ -176,6 +176,12 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     has_content_type(headers, "application/grpc") && !has_content_type(headers, "application/grpc-web")
 }
 
+/// With these schemes a task may grant the user's rights to all later requests of the connection.
+pub(crate) fn authenticates_connection(headers: &HeaderMap) -> bool {
+    let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    values.any(|value| ["ntlm", "negotiate"].iter().any(|scheme| starts_with_ignore_case(value.as_bytes(), scheme)))
+}
+
 pub(crate) fn has_content_type(headers: &HeaderMap, prefix: &str) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|value| starts_with_ignore_case(value.as_bytes(), prefix))
 }

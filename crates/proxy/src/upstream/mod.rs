@@ -110,7 +110,8 @@ impl Upstream {
             let error = match connection.send(request, silence_max).await {
                 Ok(response) => {
                     let new_cookie = destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
-                    return adapt_response(response, lease, connection, new_cookie);
+                    let reusable = (!headers::authenticates_connection(&head.headers)).then_some(connection);
+                    return adapt_response(response, lease, reusable, new_cookie);
                 }
                 Err(error) => error,
             };
@@ -245,7 +246,7 @@ fn build_request(head: &Parts, body: Body, address: SocketAddrV4, passes_host: b
 fn adapt_response(
     mut response: Response<Incoming>,
     mut lease: TaskLease,
-    connection: TaskConnection,
+    reusable: Option<TaskConnection>,
     new_cookie: Option<&StickyCookie>,
 ) -> Response<Body> {
     if let Some(StickyCookie { name, attributes }) = new_cookie {
@@ -263,7 +264,7 @@ fn adapt_response(
     if headers::has_content_type(response.headers(), "text/event-stream") {
         return response.map(Body::wrap);
     }
-    lease.reusable = (!closes).then_some(connection);
+    lease.reusable = reusable.filter(|_| !closes);
     response.map(|body| Body::wrap(LeasedBody { body, _lease: lease }))
 }
 

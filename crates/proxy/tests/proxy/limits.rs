@@ -58,3 +58,15 @@ async fn a_large_upload_and_download_take_constant_memory() {
     assert_eq!(length, 96 << 20);
     assert!(peak_kib() - before < 32 << 10, "the memory grew from {before} to {} KiB", peak_kib());
 }
+
+#[tokio::test]
+async fn a_connection_that_a_user_has_authenticated_is_not_reused() {
+    let proxy = start_app(&[1]).await;
+    let listener = listen(&proxy, 1).await;
+    let mut client = Peer::send(&proxy, &get_with("Authorization: Negotiate dGVzdA==")).await;
+    let (mut task, _) = Peer::accept(&listener).await;
+    task.write("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello").await;
+    assert_has(&client.read_message().await, &["hello"]);
+    client.write(GET).await;
+    assert_eq!(task.read_message().await, "");
+}
