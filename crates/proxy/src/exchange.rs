@@ -52,10 +52,10 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    pub(crate) fn begin<B>(connection: Arc<ClientConnection>, request: &Request<B>, is_logged: bool) -> Self {
+    pub(crate) fn begin<B>(connection: Arc<ClientConnection>, request: &Request<B>, origin: IpAddr, is_logged: bool) -> Self {
         let is_within_limits = connection.permit.begin_request();
         connection.permit.record_busy(true);
-        let log_fields = is_logged.then(|| Box::new(RequestFields::new(request, connection.ip)));
+        let log_fields = is_logged.then(|| Box::new(RequestFields::new(request, origin)));
         Self {
             connection,
             is_within_limits,

@@ -24,7 +24,7 @@ pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<I
     let is_trusted = snapshot.trusts(ip);
     let origin = if is_trusted { headers::find_origin(request.headers(), ip, |hop| snapshot.trusts(hop)) } else { ip };
     let client = ClientInfo { origin, is_tls, is_trusted };
-    let mut exchange = Exchange::begin(connection, &request, snapshot.config.spec.access_log);
+    let mut exchange = Exchange::begin(connection, &request, origin, snapshot.config.spec.access_log);
     let (mut parts, body) = request.into_parts();
     let route = find_route(&snapshot, &exchange, &client, &mut parts);
     // A long request must not keep an old configuration in memory.

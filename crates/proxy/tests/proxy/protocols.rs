@@ -99,13 +99,14 @@ async fn requests_are_counted_and_logged_on_demand() {
     serve_echo(&proxy, 1).await;
     assert_has(&fetch(&proxy, &GET.replace("app", "other")).await, &["404 Not Found"]);
     Arc::make_mut(&mut proxy.config.spec).access_log = true;
+    Arc::make_mut(&mut proxy.config.spec).trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
     proxy.apply().await;
-    fetch(&proxy, &POST.replace("/ ", "/a?secret ")).await;
+    fetch(&proxy, &POST.replace("/ ", "/a?secret ").replace("Host", "X-Forwarded-For: 192.0.2.1\r\nHost")).await;
     let counts =
         [r#"requests_total{route="",service="",code="404"} 1"#, r#"plain",service="app",code="200"} 1"#, "duration_seconds_count{"];
     assert_has(&proxy.metrics().await, &counts);
     let path = proxy.directory.path().join("access.log");
     let log = until("a line", async || std::fs::read_to_string(&path).ok().filter(|log| log.ends_with('\n'))).await;
-    assert_has(&log, &[r#""client":"127.0.0.1","method":"POST","host":"app.test","path":"/a""#, r#""status":200,"bytes":5"#]);
+    assert_has(&log, &[r#""client":"192.0.2.1","method":"POST","host":"app.test","path":"/a""#, r#""status":200,"bytes":5"#]);
     assert_eq!(log.lines().count(), 1);
 }
