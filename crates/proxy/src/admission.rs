@@ -104,6 +104,16 @@ impl ConnectionTable {
     pub(crate) fn count(&self) -> usize {
         self.entries.lock().connections.len()
     }
+
+    /// Returns whether a connection has made way for a stream of `client`.
+    fn evict_for_stream(&self, client: &ClientUsage) -> bool {
+        let mut entries = self.entries.lock();
+        let victim = entries.choose_stream_victim(client.extra_streams.load(Relaxed));
+        let Some(victim) = victim.and_then(|key| entries.remove(key)) else { return false };
+        self.evictions.fetch_add(1, Relaxed);
+        victim.evicted.cancel();
+        true
+    }
 }
 
 impl Entries {
@@ -113,13 +123,25 @@ impl Entries {
 
     /// Prefers an idle connection. Otherwise chooses one of a client that has far more connections than the new one's client.
     fn choose_victim(&mut self, own_count: usize, now: Instant) -> Option<ConnectionKey> {
-        let after_cursor = self.connections.range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        let candidates = after_cursor.chain(&self.connections).take(EVICTION_CANDIDATES_MAX);
-        self.cursor = candidates.clone().last().map(|(key, _)| *key);
+        let candidates = self.next_candidates();
         longest_idle(candidates.clone(), now).or_else(|| {
             let (count, key) = candidates.map(|(key, usage)| (usage.client.connections.load(Relaxed), *key)).max()?;
             (count > 2 * (own_count + 1)).then_some(key)
         })
+    }
+
+    /// Chooses a connection with several streams, of a client that has far more streams than the new one's client.
+    fn choose_stream_victim(&mut self, own_count: usize) -> Option<ConnectionKey> {
+        let candidates = self.next_candidates().filter(|(_, usage)| usage.activity.lock().requests > 1);
+        let (count, key) = candidates.map(|(key, usage)| (usage.client.extra_streams.load(Relaxed), *key)).max()?;
+        (count > 2 * (own_count + 1)).then_some(key)
+    }
+
+    fn next_candidates(&mut self) -> impl Iterator<Item = (&ConnectionKey, &Arc<ConnectionUsage>)> + Clone {
+        let after_cursor = self.connections.range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let candidates = after_cursor.chain(&self.connections).take(EVICTION_CANDIDATES_MAX);
+        self.cursor = candidates.clone().last().map(|(key, _)| *key);
+        candidates
     }
 
     fn remove(&mut self, key: ConnectionKey) -> Option<Arc<ConnectionUsage>> {
@@ -167,7 +189,10 @@ impl ConnectionPermit {
         }
         let has_capacity = |streams: &AtomicUsize, limit: usize| streams.fetch_add(1, Relaxed) < limit.max(STREAMS_MAX as usize);
         let client_has_capacity = has_capacity(&self.usage.client.extra_streams, self.limits.per_client);
-        has_capacity(&self.table.extra_streams, self.limits.total) && client_has_capacity
+        let table_has_capacity = has_capacity(&self.table.extra_streams, self.limits.total);
+        // An eviction locks the activity of each candidate.
+        drop(activity);
+        client_has_capacity && (table_has_capacity || self.table.evict_for_stream(&self.usage.client))
     }
 
     pub(crate) fn end_request(&self) {
@@ -228,6 +253,15 @@ mod tests {
         assert!(admit(&table, "10.0.0.2", now).is_none());
         assert!(admit(&table, "10.0.0.3", now).is_some());
         assert_eq!(permits.map(|permit| permit.evicted().is_cancelled()), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_table_full_of_streams_admits_those_of_a_new_client_at_the_cost_of_the_largest() {
+        let table = Arc::default();
+        let [large, small] = ["10.0.0.1", "10.0.0.2"].map(|ip| admit(&table, ip, Instant::now()).unwrap());
+        assert!((0..=STREAMS_MAX).all(|_| large.begin_request()));
+        assert!(small.begin_request() && !large.evicted().is_cancelled());
+        assert!(small.begin_request() && large.evicted().is_cancelled());
     }
 
     #[test]
