@@ -14,6 +14,8 @@ use swarm_types::{Labels, ProxySpec};
 const PREFIX: &str = "traefik.";
 /// The parts of a name that only labels of Traefik 1 have.
 const TRAEFIK_1_PARTS: &[&str] = &["frontend", "backend", "port", "protocol", "weight", "domain"];
+/// Each check compares a name with all routers. Further routers without a rule cause only a warning.
+const SPELL_CHECKS_MAX: usize = 16;
 
 /// The names of the objects are in lower case.
 #[derive(Default)]
@@ -58,18 +60,18 @@ pub(crate) fn read_traefik_labels<'a>(labels: &'a Labels, proxy: &ProxySpec, rep
 
 fn read_routers<'a>(groups: BTreeMap<String, Vec<Field<'a>>>, report: &mut Report) -> Vec<Router<'a>> {
     let mut routers = Vec::new();
-    let mut unattached_middlewares = None;
+    let mut unattached_middlewares = Vec::new();
     for (name, fields) in groups {
         let fields = Fields::new(fields, report);
         let has_middlewares = fields.has_section("middlewares");
         match read_router(&name, fields) {
             Some(router) => routers.push(router),
-            None if has_middlewares && unattached_middlewares.is_none() => unattached_middlewares = Some(name),
+            None if has_middlewares && unattached_middlewares.len() < SPELL_CHECKS_MAX => unattached_middlewares.push(name),
             None => report.warn(describe_missing_rule(&name)),
         }
     }
     // A typing error in the name of a router would leave the intended router without its guards.
-    if let Some(name) = unattached_middlewares {
+    for name in unattached_middlewares {
         match similar_word(&name, routers.iter().map(|router| router.name.as_str())) {
             Some(similar) => report.error(format!("the router {name} has no rule; did you mean {similar}?")),
             None => report.warn(describe_missing_rule(&name)),

@@ -139,3 +139,9 @@ fn the_default_port_is_the_only_published_one() {
         assert_eq!(Cluster::new(&[spec]).set.routes[0].backends[0].port, expected);
     }
 }
+
+#[test]
+fn a_misspelled_router_closes_the_route_beside_another_router_without_a_rule() {
+    let cluster = Cluster::new(&[routed("app", "Host(`a.test`)", "r.abandoned.middlewares=auth; r.ap.middlewares=auth")]);
+    assert_eq!(cluster.outcome("a.test"), "503");
+}
