@@ -102,7 +102,7 @@ fn decode_escapes(path: &str, should_decode: impl Fn(u8) -> bool) -> String {
     String::from_utf8_lossy(&decoded).into_owned()
 }
 
-fn resolve_segments(path: &str) -> Cow<'_, str> {
+pub(crate) fn resolve_segments(path: &str) -> Cow<'_, str> {
     if !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
         return if path.is_empty() { "/" } else { path }.into();
     }

@@ -1,9 +1,9 @@
 //! Finds the route of a request.
 
 use crate::{
-    normalize::{alternative_paths, comparable_path},
+    normalize::{alternative_paths, comparable_path, resolve_segments},
     route::Route,
-    rule::{RequestHead, parent_domain},
+    rule::{RequestHead, Rule, parent_domain},
 };
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
@@ -44,7 +44,8 @@ impl<T> RouteTable<T> {
     /// Returns the value of the first route that matches.
     ///
     /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a guarded or closed route, the request
-    /// takes that route. If the readings have different guards, the request has no route.
+    /// takes that route. If the readings have different guards, or if `..` or `//` leads a reading out of all routes, the request has no
+    /// route.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
         let path = request.parts.uri.path();
@@ -55,10 +56,18 @@ impl<T> RouteTable<T> {
             candidates.iter().filter_map(first_match).min().map(|position| &self.entries[position])
         };
         let mut chosen = find_entry(&comparable_path(path))?;
-        if candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
+        if matches!(chosen.0.rule, Rule::Host(_)) && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
             return Some(&chosen.1);
         }
-        for other in alternative_paths(path).iter().filter_map(|path| find_entry(path)).filter(|(route, _)| route.is_restricted()) {
+        for reading in alternative_paths(path) {
+            let Some(other) = find_entry(&reading) else { continue };
+            let resolved = resolve_segments(&reading);
+            if resolved != reading && find_entry(&resolved).is_none() {
+                return None;
+            }
+            if !other.0.is_restricted() {
+                continue;
+            }
             if !chosen.0.is_restricted() || other.0.closed.is_some() {
                 chosen = other;
             } else if chosen.0.closed.is_none() && !chosen.0.guards().eq(other.0.guards()) {

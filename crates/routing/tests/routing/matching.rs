@@ -38,6 +38,14 @@ fn each_spelling_of_a_guarded_path_meets_the_guard() {
     assert_eq!(cluster.outcome("a.test/one/..%2Ftwo"), "404");
 }
 
+#[test]
+fn no_dot_segment_leads_out_of_the_routed_paths() {
+    let cluster = Cluster::new(&[service("app", "swarm.route=a.test/one")]);
+    for (path, expected) in [("/one/..%2Ftwo", "404"), ("/one/x%2F..%2Fy", "app"), ("/one/x%2F%2Fy", "app")] {
+        assert_eq!(cluster.outcome(&format!("a.test{path}")), expected, "{path}");
+    }
+}
+
 fn rule() -> impl Strategy<Value = String> {
     let matcher = prop_oneof!["Host\\(`([ab*]\\.)?[ab]`\\)", "Path(Prefix)?\\(`/[xy]{0,2}`\\)", "HostRegexp\\(`\\^[ab]`\\)"];
     matcher.prop_recursive(3, 8, 2, |inner| {
