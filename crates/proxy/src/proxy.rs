@@ -11,6 +11,7 @@ use crate::{
 use arc_swap::ArcSwap;
 use http::HeaderValue;
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Instant,
@@ -31,10 +32,6 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(crate) fn trusts(&self, ip: IpAddr) -> bool {
         self.config.spec.trusted_proxies.iter().any(|network| network.contains(&ip))
-    }
-
-    pub(crate) fn problems(&self) -> Vec<String> {
-        self.routes.problems.iter().chain(&self.certificates.problems).cloned().collect()
     }
 }
 
@@ -102,6 +99,17 @@ impl Proxy {
         let total = (spec.max_connections as usize).min(self.host.open_files_max / 3);
         let per_client = if snapshot.trusts(ip) { usize::MAX } else { spec.max_connections_per_client as usize };
         self.connections.admit(ip, Limits { total, per_client }, Instant::now())
+    }
+
+    pub(crate) fn list_problems(&self) -> Vec<String> {
+        let snapshot = self.snapshot.load();
+        let now = Instant::now();
+        let mut refusals = BTreeSet::new();
+        for route in snapshot.config.routes.values() {
+            let refusing = route.all_backends().filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
+            refusals.extend(refusing.map(|backend| route.describe_refusal(backend)));
+        }
+        snapshot.routes.problems.iter().chain(&snapshot.certificates.problems).cloned().chain(refusals).collect()
     }
 
     pub(crate) fn encode_metrics(&self) -> String {

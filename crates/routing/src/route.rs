@@ -82,6 +82,12 @@ impl Route {
         self.rule_text.clone()
     }
 
+    /// A proxy reports this text in the status of its node, and the managers look for it there.
+    #[must_use]
+    pub fn describe_refusal(&self, backend: Backend) -> String {
+        format!("a route of service {} leads to port {}, on which no task listens", self.service_name, backend.port)
+    }
+
     pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {
         self.middlewares.iter().filter(|middleware| middleware.is_guard())
     }

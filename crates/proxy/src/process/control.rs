@@ -49,7 +49,7 @@ async fn serve_connection(proxy: &Proxy, mut frames: FrameStream, launch_id: &st
                 None => return Ok(()),
             },
             Some(seq) = acks.next() => {
-                let problems = proxy.snapshot.load().problems();
+                let problems = proxy.list_problems();
                 frames.send(&FromProxy::Applied { seq, problems }).await?;
             }
         }

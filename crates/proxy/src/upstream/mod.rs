@@ -179,7 +179,7 @@ impl Upstream {
             }
             let is_expected = self.tasks.expects_task(selector.backends, Instant::now());
             if !std::mem::replace(&mut was_expected, is_expected) && !is_expected {
-                return Err(if tried.is_empty() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_GATEWAY });
+                return Err(StatusCode::SERVICE_UNAVAILABLE);
             }
             tried.clear();
             tokio::select! {
@@ -201,10 +201,13 @@ impl Upstream {
         };
         match result {
             Ok(connection) => {
-                lease.task.record_connect();
+                lease.task.record_connect(lease.address.port());
                 Some((lease, connection))
             }
             Err(error) => {
+                if error.kind() == std::io::ErrorKind::ConnectionRefused {
+                    lease.task.record_refusal(lease.address.port(), Instant::now());
+                }
                 lease.task.avoid(avoidance);
                 lease.log_failure(&error);
                 None

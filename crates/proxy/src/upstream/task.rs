@@ -4,6 +4,7 @@ use super::connection::TaskConnection;
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use std::{
+    collections::BTreeMap,
     error::Error,
     net::{Ipv4Addr, SocketAddrV4},
     sync::Arc,
@@ -19,6 +20,8 @@ pub(super) const POOL_IDLE_MAX: Duration = Duration::from_secs(1);
 const POOLED_CONNECTIONS_MAX: usize = 1024;
 /// A task without a health check is in service before it listens. Requests wait for it this long.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
+/// The task may have begun to listen without a further request, so the report of a refusal ends.
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Task {
@@ -40,6 +43,8 @@ struct TaskState {
     starting_until: Option<Instant>,
     avoided_until: Option<Instant>,
     warned_at: Option<Instant>,
+    /// The ports that refused their last connect.
+    refused_at: BTreeMap<u16, Instant>,
 }
 
 impl Task {
@@ -63,8 +68,19 @@ impl Task {
         self.state.lock().avoided_until = Some(Instant::now() + duration);
     }
 
-    pub(super) fn record_connect(&self) {
+    pub(super) fn record_refusal(&self, port: u16, now: Instant) {
+        if !self.is_starting(now) {
+            self.state.lock().refused_at.insert(port, now);
+        }
+    }
+
+    pub(super) fn is_refusing(&self, port: u16, now: Instant) -> bool {
+        self.state.lock().refused_at.get(&port).is_some_and(|time| now < *time + REFUSAL_AGE_MAX)
+    }
+
+    pub(super) fn record_connect(&self, port: u16) {
         let mut state = self.state.lock();
+        state.refused_at.remove(&port);
         state.starting_until = None;
         state.avoided_until = None;
     }

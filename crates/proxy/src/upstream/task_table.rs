@@ -122,6 +122,13 @@ impl TaskTable {
         Some(task.lease(port))
     }
 
+    /// Whether the backend has tasks, and each of them has refused its last connect.
+    pub(crate) fn is_refusing(&self, backend: Backend, now: Instant) -> bool {
+        let entries = self.entries.read();
+        let tasks = entries.services.get(&backend.service).map(|service| &service.in_service);
+        tasks.is_some_and(|tasks| !tasks.is_empty() && tasks.iter().all(|task| task.is_refusing(backend.port, now)))
+    }
+
     /// Whether a task is about to serve, so that a request without a task should wait.
     pub(super) fn expects_task(&self, backends: &[Backend], now: Instant) -> bool {
         self.entries.read().services_of(backends).any(|(service, _)| {

@@ -117,3 +117,20 @@ async fn a_cookie_keeps_its_task_until_the_task_leaves() {
     proxy.apply().await;
     assert_has(&fetch(&proxy, &request).await, &["task: 2", "Set-Cookie: task="]);
 }
+
+#[tokio::test]
+async fn a_port_on_which_no_task_listens_causes_503_and_a_report() {
+    let mut proxy = start_app(&[1]).await;
+    // The first connect ends the task's time to start.
+    let listener = listen(&proxy, 1).await;
+    let mut client = Peer::send(&proxy, GET).await;
+    Peer::accept(&listener).await.0.write(OK).await;
+    client.read_message().await;
+    // Unlike a close, this also ends the copy in a child that another test is starting.
+    SockRef::from(&listener).shutdown(std::net::Shutdown::Both).unwrap();
+    assert_has(&fetch(&proxy, POST).await, &["503 Service Unavailable"]);
+    assert_eq!(proxy.apply().await, [format!("a route of service app leads to port {}, on which no task listens", proxy.task_port)]);
+    serve_echo(&proxy, 1).await;
+    assert_has(&fetch(&proxy, GET).await, &["200 OK"]);
+    assert!(proxy.apply().await.is_empty());
+}
