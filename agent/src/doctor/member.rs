@@ -148,7 +148,7 @@ impl MemberChecks {
                 "the proxy lacks the current routes",
                 "Run the check again when this node reaches a manager",
             )],
-            problems => problems.iter().map(|problem| Finding::error("proxy", problem, ADVICE)).collect(),
+            problems => problems.iter().map(|problem| Finding::error("proxy", problem.trim_start_matches("proxy: "), ADVICE)).collect(),
         }
     }
 

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 use swarm_planner::service_status;
-use swarm_routing::{Problem, Route};
+use swarm_routing::{Backend, Problem, Route};
 use swarm_state::{Certificate, Node, State};
 use swarm_template::human;
 use swarm_types::{
@@ -40,6 +40,7 @@ pub(crate) fn list_routes(state: &State, now: Timestamp) -> RouteList {
         proxy,
         problems: &compiled.problems,
         node_problem: check_nodes(state, proxy),
+        node_messages: state.nodes().map(|node| node.api.status.message.as_str()).collect(),
         names: routed_names(state, &compiled.routes),
         secrets: SecretIndex::new(state),
         limits: RateLimits::new(state, directory_url(&proxy.acme), now),
@@ -66,6 +67,8 @@ struct StatusView<'a> {
     proxy: &'a ProxySpec,
     problems: &'a [Problem],
     node_problem: Option<Finding>,
+    /// The status messages of the nodes, which include the problems of their proxies.
+    node_messages: BTreeSet<&'a str>,
     names: RoutedNames,
     secrets: SecretIndex,
     limits: RateLimits<'a>,
@@ -100,6 +103,7 @@ impl StatusView<'_> {
         // One task serves the pool. A middleware needs a task of its own service.
         let required = route.all_backends().map(|backend| backend.service).filter(|id| status.healthy_tasks == 0 || !pool.contains(id));
         status.problems.extend(required.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.check_tasks(id)));
+        status.problems.extend(route.all_backends().filter_map(|backend| self.check_port(route, backend)));
         let mut names = route.certificate_names();
         // The proxy selects the certificate by the client's name, so any secret may serve a route without names.
         if route.is_tls() && names.is_empty() {
@@ -124,6 +128,12 @@ impl StatusView<'_> {
         let finding = if tasks.desired_tasks == 0 { Finding::warning } else { Finding::error };
         let advice = format!("See `swarm service ps --no-trunc {name}`");
         (tasks.running_tasks == 0).then(|| finding(ROUTE_CHECK, format!("service {name} has no healthy task"), advice))
+    }
+
+    fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
+        let message = route.describe_refusal(backend);
+        let is_reported = self.node_messages.iter().any(|reported| reported.contains(&message));
+        is_reported.then(|| Finding::error(ROUTE_CHECK, message, "Correct the port, or make the tasks listen on 0.0.0.0"))
     }
 
     fn describe_certificate(&self, certificate: &Certificate) -> Option<CertificateStatus> {

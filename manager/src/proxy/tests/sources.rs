@@ -116,3 +116,14 @@ async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
         assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
     }
 }
+
+#[test]
+fn a_route_shows_the_refusal_that_a_node_reports() {
+    let mut world = World::with_routes("shop.example.com:81,other.example.com:8");
+    let refusal = "a route of service shop leads to port 81, on which no task listens";
+    let mut node = swarm_state::Node::clone(world.state.nodes().next().unwrap());
+    node.api.status.message = format!("proxy: {refusal}");
+    world.commit(vec![Change::update(Object::Node(node.into()))]);
+    let shows_refusal = |host| world.route(host).problems.iter().any(|problem| problem.message.contains("no task listens"));
+    assert_eq!([SHOP, "other.example.com"].map(shows_refusal), [true, false]);
+}
