@@ -28,6 +28,10 @@ pub(super) async fn create_cluster(
     new_root: &NewRootCa,
     raft: &RaftNode,
 ) -> Result<()> {
+    // The agent has checked all other settings. It cannot parse constraints.
+    if let Some(proxy) = &init.request.spec.proxy {
+        swarm_planner::parse_constraints(&proxy.constraints).context("invalid constraint of the proxy")?;
+    }
     raft.initialize(Member { node_id: identity.node_id, addr: config.advertise_addr.clone() }).await?;
     let store = raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;

@@ -63,6 +63,8 @@ pub(crate) fn a_bad_init_leaves_nothing(setup: &Setup) -> Result<()> {
         expect_daemon_error(&cluster.swarm(1, &[&["init"], args].concat())?, message)?;
         setup.expect_not_in_swarm(cluster.agent(1)).with_context(|| format!("after init {args:?}"))?;
     }
+    cluster.swarm(1, &["init", "--proxy-constraint", "edge"])?.fails_with("invalid constraint of the proxy")?;
+    setup.expect_not_in_swarm(cluster.agent(1)).context("after init with an invalid constraint")?;
     let output = cluster.swarm(1, &["init", "--availability", "away"])?;
     expect_stderr(&output, 1, "invalid availability \"away\", only active, pause and drain are supported")?;
     let output = cluster.swarm(1, &["init", "here"])?;
