@@ -21,6 +21,8 @@ async fn record_the_responses_of_traefik() {
     .await;
     let [http, https] = ["127.0.0.1:0"; 2].map(|address| TcpListener::bind(address).unwrap()).map(|free| free.local_addr().unwrap().port());
     let _traefik = Command::new("traefik")
+        // The variable overrides the endpoint: findings/traefik-docker-host.sh.
+        .env_remove("DOCKER_HOST")
         .arg("--global.checknewversion=false")
         .arg(format!("--providers.swarm.endpoint=tcp://127.0.0.1:{api_port}"))
         .arg(format!("--entrypoints.web.address=127.0.0.1:{http}"))
