@@ -1,5 +1,6 @@
 //! Runs every cluster test: `cluster-tests --help`.
 
+mod access;
 mod compatibility;
 mod faults;
 mod membership;
@@ -16,6 +17,7 @@ fn main() -> ExitCode {
     let scenarios = [
         compatibility::conformance::scenarios,
         proxy::scenarios,
+        access::scenarios,
         membership::autolock_and_ca::scenarios,
         operations::recovery::scenarios,
         membership::roles::scenarios,

@@ -1,0 +1,73 @@
+//! Runs scripts as root on a manager, and as a user outside of the cluster. All start in the same directory, and stop at an error.
+
+use std::process::Command;
+
+use anyhow::Result;
+use swarm_testkit::{Cluster, Output, run};
+use swarm_tests::TIMEOUT;
+
+pub(super) const API_PORT: u16 = 2376;
+
+/// Runs a script against the local socket of the first manager, and returns its output.
+pub(super) fn admin(cluster: &Cluster, script: &str) -> Result<String> {
+    run_on_host(cluster, 1, script)?.ok()
+}
+
+pub(super) fn run_on_host(cluster: &Cluster, number: u8, script: &str) -> Result<Output> {
+    let mut command = cluster.host(number).command("sh");
+    command.env("DOCKER_HOST", cluster.agent(number).url()).args(["-ec", &format!("cd\n{script}")]);
+    run(command)
+}
+
+pub(super) fn outside_command(cluster: &Cluster, script: &str) -> Command {
+    let mut command = cluster.testbed().outside_command("sh");
+    command.env_remove("DOCKER_HOST").args(["-ec", &format!("cd\n{script}")]);
+    command
+}
+
+pub(super) fn wait_for_port(cluster: &Cluster, manager: u8) -> Result<()> {
+    let host = cluster.host(manager);
+    cluster.until("the API port", TIMEOUT, || host.connect((host.ip(), API_PORT), TIMEOUT).map(drop))
+}
+
+/// A user whose certificate is in `NAME.tar`, and in the Docker context of its name.
+pub(super) struct User<'a> {
+    cluster: &'a Cluster,
+    name: &'a str,
+}
+
+impl<'a> User<'a> {
+    /// `flags` are those of `swarm user create`.
+    pub(super) fn create(cluster: &'a Cluster, name: &'a str, flags: &str) -> Result<Self> {
+        admin(cluster, &format!("swarm user create {name} {flags} --output {name}.tar; docker context import {name} {name}.tar"))?;
+        Ok(Self { cluster, name })
+    }
+
+    /// Creates a deployer with the name of its stack, and grants the stack the images of the testbed.
+    pub(super) fn deployer(cluster: &'a Cluster, stack: &'a str) -> Result<Self> {
+        admin(cluster, &format!("swarm stack grant {stack} --image swarm-test/busybox --image swarm-test/sleep --image swarm-test/web"))?;
+        Self::create(cluster, stack, &format!("--role deployer --stack {stack}"))
+    }
+
+    /// In the script, `docker` and `swarm` use the user's context.
+    pub(super) fn command(&self, script: &str) -> Command {
+        let mut command = outside_command(self.cluster, script);
+        command.env("DOCKER_CONTEXT", self.name);
+        command
+    }
+
+    /// A non-zero exit code is not an error here.
+    pub(super) fn run(&self, script: &str) -> Result<Output> {
+        run(self.command(script))
+    }
+
+    /// Writes `STACK.yml` and deploys it with the docker CLI. `yaml` has no `version`.
+    pub(super) fn deploy(&self, stack: &str, yaml: &str) -> Result<Output> {
+        write_stack_file(self.cluster, stack, yaml)?;
+        self.run(&format!("docker stack deploy --resolve-image never -c {stack}.yml {stack}"))
+    }
+}
+
+pub(super) fn write_stack_file(cluster: &Cluster, stack: &str, yaml: &str) -> Result<()> {
+    Ok(std::fs::write(cluster.testbed().dir().join(format!("home/{stack}.yml")), format!("version: '3.8'\n{yaml}"))?)
+}
