@@ -5,6 +5,7 @@
 //! Invariants:
 //! - Compiling never fails, because stored labels can be anything. A label that has no effect causes a [`Problem`].
 //! - A route whose guard cannot be applied stays in the table and is closed, so its requests do not reach a less specific route.
+//! - A restricted stack gets only requests for its granted hosts, and its names are apart from those of all other services.
 //!
 //! The crate has no I/O, no clock and no randomness.
 
@@ -19,13 +20,15 @@ mod route;
 mod route_spec;
 
 mod compile;
+mod grants;
 mod labels;
 mod table;
 
-pub use compile::{RouteSet, compile};
-pub use labels::{InvalidRouteLabel, Problem, check_route_labels, has_routing_labels};
+pub use compile::{HIDDEN_NAME, RouteSet, StackBoundaries, compile, compile_within};
+pub use grants::{defined_name, is_host_granted, is_label_granted};
+pub use labels::{InvalidRouteLabel, Problem, RouteAdmission, check_route_labels, defined_objects, has_routing_labels, parse_address};
 pub use middleware::Middleware;
-pub use normalize::{normalize_host, normalize_path};
+pub use normalize::{normalize_host, normalize_path, parse_host};
 pub use pattern::{InvalidPattern, Pattern};
 pub use route::{Backend, Route, RouteKind, StickyCookie, UpstreamProtocol};
 pub use route_spec::{InvalidRoute, RouteSpec};

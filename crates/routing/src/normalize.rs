@@ -29,7 +29,8 @@ pub fn normalize_host(authority: &str) -> Cow<'_, str> {
 }
 
 /// Normalizes a host in a label. Returns `None` unless it is an IP address, a DNS name, or a DNS name after `*.`.
-pub(crate) fn parse_host(text: &str) -> Option<String> {
+#[must_use]
+pub fn parse_host(text: &str) -> Option<String> {
     let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(address) = unbracketed.parse::<IpAddr>() {
         return Some(address.to_string());

@@ -1,6 +1,9 @@
 //! Finds the service that the address of a `forwardauth` middleware names.
 
-use super::service::{check_reachable, cluster_networks, stack_of};
+use super::{
+    restriction::StackBoundaries,
+    service::{check_reachable, cluster_networks, stack_of},
+};
 use crate::route::Backend;
 use std::{
     cell::OnceCell,
@@ -10,18 +13,20 @@ use swarm_types::{ServiceId, ServiceSpec};
 
 pub(super) struct AuthServers<'a> {
     services: &'a [(ServiceId, &'a ServiceSpec)],
+    boundaries: StackBoundaries<'a>,
     /// Positions in `services` by lower-case name and alias. Most clusters never need them.
     by_name: OnceCell<BTreeMap<String, BTreeSet<usize>>>,
 }
 
 impl<'a> AuthServers<'a> {
-    pub(super) fn new(services: &'a [(ServiceId, &'a ServiceSpec)]) -> Self {
-        Self { services, by_name: OnceCell::new() }
+    pub(super) fn new(services: &'a [(ServiceId, &'a ServiceSpec)], boundaries: StackBoundaries<'a>) -> Self {
+        Self { services, boundaries, by_name: OnceCell::new() }
     }
 
     /// Returns `None` for a server outside the cluster. `owner` defines the middleware.
     ///
-    /// An alias counts only in the owner's stack and on its networks, so an unrelated stack cannot become the guard of a route.
+    /// An alias counts only in the owner's stack and on its networks, so an unrelated stack cannot become the guard of a route. The alias
+    /// of a restricted stack counts only in that stack.
     pub(super) fn resolve(&self, address: &str, owner: &ServiceSpec) -> Result<Option<Backend>, String> {
         let uri: http::Uri = address.parse().map_err(|error| format!("the forwardauth address is invalid: {error}"))?;
         let host = uri.host().unwrap_or_default().to_ascii_lowercase();
@@ -35,7 +40,7 @@ impl<'a> AuthServers<'a> {
             let mut aliased =
                 spec.task_template.networks.iter().filter(|network| network.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
             let shares_network = aliased.any(|network| cluster_networks(owner).any(|target| target == network.target));
-            [shares_stack, spec.name.eq_ignore_ascii_case(name), shares_network]
+            [shares_stack, spec.name.eq_ignore_ascii_case(name), shares_network && (self.boundaries.restriction)(&spec.labels).is_none()]
         };
         let named =
             self.by_name.get_or_init(|| self.index_names()).get(name).into_iter().flatten().map(|&position| self.services[position]);
@@ -43,9 +48,13 @@ impl<'a> AuthServers<'a> {
         match named.filter(|(_, spec)| Some(closeness(spec)) == best).collect::<Vec<_>>()[..] {
             [] if may_be_external => Ok(None),
             [] => Err(format!("the forwardauth address names the service {name}, which does not exist yet")),
+            [(_, spec)] if !(self.boundaries.shows)(&spec.labels) && check_reachable(spec).is_err() => {
+                Err(format!("the proxy cannot reach the forwardauth server {name}"))
+            }
             [(service, spec)] => check_reachable(spec).map(|()| Some(Backend { service, port: uri.port_u16().unwrap_or(80) })),
             [(_, first), (_, second), ..] => {
-                Err(format!("the forwardauth address {name} names both {} and {}; use one of these names", first.name, second.name))
+                let [first, second] = [first, second].map(|spec| self.boundaries.shown_name(spec));
+                Err(format!("the forwardauth address {name} names both {first} and {second}; use one of these names"))
             }
         }
     }

@@ -8,6 +8,8 @@ const ALTERNATIVES_MAX: usize = 256;
 
 pub(super) struct Claimant {
     pub(super) route: Route,
+    /// The name of the route's service for messages.
+    pub(super) shown_name: String,
     pub(super) has_explicit_priority: bool,
     /// The name of the route's load balancer.
     pub(super) pool: Option<String>,
@@ -35,7 +37,7 @@ impl Claims {
             }
             let describe = |old: &Claimant| {
                 let requests = key.1.host_and_path().unwrap_or_else(|| new.route.summary());
-                format!("the service {} already has the route {requests}", old.route.service_name)
+                format!("the service {} already has the route {requests}", old.shown_name)
             };
             if let Some(old) = holders.clone().find(|old| !old.shares_target(&new) && !old.is_ranked_against(&new)) {
                 report.error(conflict.insert(describe(old)).clone());

@@ -1,25 +1,24 @@
-//! Resolves the names of middlewares, which are valid in the whole cluster.
+//! Resolves the names of middlewares, which are valid in the whole cluster or in one restricted stack.
 //!
 //! A service uses its own definition of a name. A stack can therefore change a middleware that several of its services define, one service
 //! at a time. Other services cannot use the name while its definitions differ and one of them may guard.
 
-use super::{
-    auth_servers::AuthServers,
-    service::{LabeledService, defined_name},
-};
+use super::{auth_servers::AuthServers, service::LabeledService};
 use crate::{
+    grants::{advise_grant, defined_name},
     labels::{MiddlewareDefinition, Report},
     middleware::Middleware,
     spelling::suggestion,
 };
 use std::collections::BTreeMap;
+use swarm_types::access::{Grant, GrantKind};
 
 /// A route with more references is closed. The limit also ends a chain that contains itself.
 const REFERENCES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct MiddlewareIndex<'a> {
-    by_name: BTreeMap<&'a str, SharedMiddleware<'a>>,
+    by_name: BTreeMap<String, SharedMiddleware<'a>>,
 }
 
 struct SharedMiddleware<'a> {
@@ -49,10 +48,11 @@ impl<'a> MiddlewareIndex<'a> {
             if let (MiddlewareDefinition::Unusable(reason), None) = (definition, &service.error) {
                 report.warn(format!("the middleware {name} closes its routes: {reason}"));
             }
-            let shared = self.by_name.entry(name).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
+            let shared =
+                self.by_name.entry(service.qualify(name)).or_insert(SharedMiddleware { owner: service, definition, conflict: None });
             if shared.definition != definition {
                 let conflict =
-                    format!("the services {} and {} define the middleware {name} differently", shared.owner.spec.name, service.spec.name);
+                    format!("the services {} and {} define the middleware {name} differently", shared.owner.shown_name, service.shown_name);
                 if may_guard(definition) || may_guard(shared.definition) {
                     report.warn(format!("{conflict}; each uses its own, and it closes the routes of other services"));
                     shared.conflict = Some(conflict);
@@ -69,10 +69,10 @@ impl<'a> MiddlewareIndex<'a> {
         let mut resolved = Vec::new();
         for _ in 0..=REFERENCES_MAX {
             let Some((reference, referrer)) = pending.pop() else { return Ok(resolved) };
-            match self.find(reference, referrer)? {
+            match self.find(reference, referrer).map_err(|reason| referrer.disclose(reason))? {
                 (_, MiddlewareDefinition::Steps(steps)) => resolved.extend_from_slice(steps),
                 (owner, MiddlewareDefinition::Chain(members)) => pending.extend(members.iter().rev().map(|member| (*member, owner))),
-                (_, MiddlewareDefinition::Unusable(reason)) => return Err(reason.clone()),
+                (owner, MiddlewareDefinition::Unusable(reason)) => return Err(owner.disclose(reason.clone())),
             }
         }
         Err(format!("it has more than {REFERENCES_MAX} middlewares, or a chain that contains itself"))
@@ -86,10 +86,16 @@ impl<'a> MiddlewareIndex<'a> {
         let name = defined_name(reference)
             .ok_or_else(|| format!("the middleware {reference} is not supported; define it in the labels of a service"))?;
         let own = &referrer.definitions.middlewares;
-        match (own.get(&name), self.by_name.get(name.as_str())) {
+        let without_grant = referrer.policy.filter(|policy| !policy.grants.has(GrantKind::Middleware, &name));
+        let outside = || self.by_name.get(&name).filter(|_| without_grant.is_none());
+        match (own.get(&name), self.by_name.get(&referrer.qualify(&name)).or_else(outside)) {
             (Some(definition), _) => Ok((referrer, definition)),
             (None, Some(shared)) => shared.conflict.clone().map_or(Ok((shared.owner, shared.definition)), Err),
             (None, None) => {
+                if let Some(policy) = without_grant {
+                    let advice = advise_grant(policy, Grant::new(GrantKind::Middleware, name));
+                    return Err(format!("the stack does not define the middleware {reference} yet; if it is outside, {advice}"));
+                }
                 let own_names = own.keys().map(String::as_str).take(REFERENCES_MAX);
                 Err(format!("no service defines the middleware {reference} yet{}", suggestion(&name, own_names)))
             }

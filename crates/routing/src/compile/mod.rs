@@ -2,6 +2,7 @@
 //!
 //! A stack is deployed one service at a time, in any order. A problem that another service can cure is therefore a warning, not an error.
 
+mod restriction;
 mod service;
 
 mod auth_servers;
@@ -18,6 +19,7 @@ use auth_servers::AuthServers;
 use claims::{Claimant, Claims};
 use middlewares::{MiddlewareIndex, resolve_auth_servers};
 use pools::{Pool, PoolIndex, pool_name};
+pub use restriction::{HIDDEN_NAME, StackBoundaries};
 use service::LabeledService;
 use swarm_types::{ProxySpec, ServiceId, ServiceSpec};
 
@@ -30,9 +32,15 @@ pub struct RouteSet {
 /// Takes all services of the cluster, because `forwardauth` may name one without labels. An earlier service wins a conflict.
 #[must_use]
 pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> RouteSet {
+    compile_within(services, proxy, StackBoundaries { restriction: &|_| None, shows: &|_| true })
+}
+
+/// Like [`compile`], for a cluster with users.
+#[must_use]
+pub fn compile_within<'a>(services: &'a [(ServiceId, &'a ServiceSpec)], proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> RouteSet {
     let (mut labeled, mut reports): (Vec<_>, Vec<_>) =
-        services.iter().filter_map(|&(id, spec)| LabeledService::read(id, spec, proxy)).unzip();
-    let auth_servers = AuthServers::new(services);
+        services.iter().filter_map(|&(id, spec)| LabeledService::read(id, spec, proxy, boundaries)).unzip();
+    let auth_servers = AuthServers::new(services, boundaries);
     for service in &mut labeled {
         resolve_auth_servers(service, &auth_servers);
     }
@@ -51,8 +59,9 @@ pub fn compile(services: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec) -> Rou
         for router in &service.definitions.routers {
             for route in resolver.build_routes(router, service, &mut report) {
                 if router.claims_requests {
-                    let pool = pool_name(router, service);
-                    claims.insert(Claimant { route, has_explicit_priority: router.has_explicit_priority, pool }, &mut report);
+                    let pool = pool_name(router, service).map(|name| service.qualify(&name));
+                    let shown_name = service.shown_name.to_owned();
+                    claims.insert(Claimant { route, shown_name, has_explicit_priority: router.has_explicit_priority, pool }, &mut report);
                 } else {
                     unclaimed.push(route);
                 }

@@ -1,7 +1,8 @@
 //! Resolves the target of a router to backends. Services that define a load balancer of the same name pool their tasks.
 
-use super::service::{LabeledService, check_reachable, defined_name, exclusive_network, stack_of};
+use super::service::{LabeledService, check_reachable, exclusive_network, stack_of};
 use crate::{
+    grants::{advise_grant, defined_name, is_label_granted, pool_grant},
     labels::{LoadBalancer, PoolOptions, Report, Router, Target},
     route::Backend,
     spelling::suggestion,
@@ -19,7 +20,7 @@ pub(super) struct Pool {
 
 #[derive(Default)]
 pub(super) struct PoolIndex<'a> {
-    members: BTreeMap<&'a str, Vec<PoolMember<'a>>>,
+    members: BTreeMap<String, Vec<PoolMember<'a>>>,
     targeted: BTreeSet<String>,
 }
 
@@ -40,12 +41,12 @@ pub(super) fn pool_name(router: &Router<'_>, service: &LabeledService<'_>) -> Op
 
 impl<'a> PoolIndex<'a> {
     pub(super) fn insert(&mut self, service: &'a LabeledService<'a>, report: &mut Report) {
-        self.targeted.extend(service.definitions.routers.iter().filter_map(|router| pool_name(router, service)));
+        self.targeted.extend(service.definitions.routers.iter().filter_map(|router| Some(service.qualify(&pool_name(router, service)?))));
         for (name, definition) in &service.definitions.load_balancers {
             let load_balancer = check_usable(service).and_then(|()| definition.as_ref().map_err(String::clone));
-            let members = self.members.entry(name).or_default();
+            let members = self.members.entry(service.qualify(name)).or_default();
             if let (Some(PoolMember { service: oldest, load_balancer: Ok(other) }), Ok(own)) = (members.first(), &load_balancer) {
-                let both = format!("the services {} and {} define traefik.http.services.{name}", oldest.spec.name, service.spec.name);
+                let both = format!("the services {} and {} define traefik.http.services.{name}", oldest.shown_name, service.shown_name);
                 if own.options != other.options {
                     report.warn(format!("{both} differently, so they do not share requests"));
                 } else if stack_of(oldest.spec) != stack_of(service.spec) {
@@ -60,7 +61,7 @@ impl<'a> PoolIndex<'a> {
     pub(super) fn check_unrouted(&self, service: &LabeledService<'_>, report: &mut Report) {
         let own = &service.definitions.load_balancers;
         let is_enabled = !own.is_empty() || service.spec.labels.get("traefik.enable").is_some_and(|value| value == "true");
-        match own.iter().find(|(name, _)| self.targeted.contains(*name)) {
+        match own.iter().find(|(name, _)| self.targeted.contains(&service.qualify(name))) {
             Some((name, definition)) => {
                 if let Some(reason) = check_reachable(service.spec).as_ref().err().or(definition.as_ref().err()) {
                     report.warn(format!("traefik.http.services.{name} sends no requests to this service: {reason}"));
@@ -95,12 +96,19 @@ impl<'a> PoolIndex<'a> {
 
     /// The referrer's own definition sets the options. Without one, the oldest usable definition does.
     fn collect_pool(&self, name: &str, referrer: &LabeledService<'_>) -> Result<Pool, String> {
-        let members = self.members.get(name).map(Vec::as_slice).unwrap_or_default();
+        let inside = self.members.get(&referrer.qualify(name));
+        if let Some(policy) =
+            referrer.policy.filter(|policy| inside.is_none() && !is_label_granted(&policy.grants, &pool_grant(name).value))
+        {
+            let advice = advise_grant(policy, pool_grant(name));
+            return Err(format!("the stack does not define traefik.http.services.{name} yet; if it is outside, {advice}"));
+        }
+        let members = inside.or_else(|| self.members.get(name)).map(Vec::as_slice).unwrap_or_default();
         let Some(leading) = members.iter().min_by_key(|member| (member.service.id != referrer.id, member.load_balancer.is_err())) else {
             let own_names = referrer.definitions.load_balancers.keys().map(String::as_str);
             return Err(format!("no service defines traefik.http.services.{name} yet{}", suggestion(name, own_names)));
         };
-        let options = leading.load_balancer.clone()?.options.clone();
+        let options = leading.load_balancer.clone().map_err(|reason| leading.service.disclose(reason))?.options.clone();
         let backend_of = |member: &PoolMember<'_>| {
             let load_balancer = member.load_balancer.as_ref().ok().filter(|load_balancer| load_balancer.options == options)?;
             Some(Backend { service: member.service.id, port: load_balancer.port })

@@ -1,11 +1,16 @@
 //! Holds a service together with the definitions in its labels.
 
+use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
 use crate::labels::{Definitions, Report, has_routing_labels, is_traefik_label, read_route_labels, read_traefik_labels};
-use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec};
+use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec, access::StackPolicy};
 
 pub(super) struct LabeledService<'a> {
     pub(super) id: ServiceId,
     pub(super) spec: &'a ServiceSpec,
+    /// The name for messages about other services.
+    pub(super) shown_name: &'a str,
+    /// Present if the stack is restricted.
+    pub(super) policy: Option<&'a StackPolicy>,
     pub(super) definitions: Definitions<'a>,
     /// An error in the labels closes all routes of the service, because the label may be meant to guard any of them.
     pub(super) error: Option<String>,
@@ -13,7 +18,7 @@ pub(super) struct LabeledService<'a> {
 
 impl<'a> LabeledService<'a> {
     /// Returns `None` if the labels of the service do not concern the proxy.
-    pub(super) fn read(id: ServiceId, spec: &'a ServiceSpec, proxy: &ProxySpec) -> Option<(Self, Report)> {
+    pub(super) fn read(id: ServiceId, spec: &'a ServiceSpec, proxy: &ProxySpec, boundaries: StackBoundaries<'a>) -> Option<(Self, Report)> {
         let mut report = Report::default();
         let mut container_labels = spec.task_template.container_spec.iter().flat_map(|container| container.labels.keys());
         if container_labels.any(|name| is_traefik_label(name) && !spec.labels.contains_key(name)) {
@@ -26,7 +31,22 @@ impl<'a> LabeledService<'a> {
         }
         let mut definitions = read_traefik_labels(&spec.labels, proxy, &mut report);
         definitions.routers.extend(read_route_labels(spec, &mut report));
-        Some((Self { id, spec, definitions, error: report.first_error() }, report))
+        let error = report.first_error();
+        let policy = (boundaries.restriction)(&spec.labels);
+        if let Some(policy) = policy {
+            confine(&mut definitions, policy, &mut report);
+        }
+        Some((Self { id, spec, shown_name: boundaries.shown_name(spec), policy, definitions, error }, report))
+    }
+
+    /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label has no `@`.
+    pub(super) fn qualify(&self, name: &str) -> String {
+        self.policy.map_or_else(|| name.to_owned(), |policy| format!("{name}@{}", policy.name))
+    }
+
+    /// Returns the reason why a definition of this service is unusable, unless the reader must not see the service.
+    pub(super) fn disclose(&self, reason: String) -> String {
+        if self.shown_name == HIDDEN_NAME { "it depends on an unusable definition of another stack".to_owned() } else { reason }
     }
 }
 
@@ -50,10 +70,4 @@ pub(super) fn check_reachable(spec: &ServiceSpec) -> Result<(), String> {
         None if cluster_networks(spec).next().is_some() || spec.labels.contains_key(ROUTE_LABEL) => Ok(()),
         None => Err(format!("the service {} has no overlay network on which the proxy can reach it; add any one", spec.name)),
     }
-}
-
-/// Returns the name under which labels define the object of a reference, or `None` for a provider such as `@file`.
-pub(super) fn defined_name(reference: &str) -> Option<String> {
-    let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
-    matches!(provider, "swarm" | "docker").then(|| name.to_ascii_lowercase())
 }

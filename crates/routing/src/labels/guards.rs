@@ -68,7 +68,8 @@ pub(super) fn read_forward_auth(fields: &mut Fields<'_, '_>) -> Vec<Middleware> 
     })]
 }
 
-fn parse_address(value: &str) -> Result<String, &'static str> {
+/// Returns the address of a `forwardauth` middleware in its normal form.
+pub fn parse_address(value: &str) -> Result<String, &'static str> {
     let is_valid = |uri: &http::Uri| {
         let is_host_and_port = |authority: &http::uri::Authority| {
             !authority.as_str().contains('@')

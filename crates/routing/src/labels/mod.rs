@@ -12,6 +12,10 @@ mod router;
 mod swarm_route;
 mod traefik;
 
+mod admission;
+
+pub use admission::{RouteAdmission, defined_objects};
+pub use guards::parse_address;
 pub(crate) use load_balancer::{LoadBalancer, PoolOptions};
 pub(crate) use middlewares::{MiddlewareDefinition, redirect_to_https};
 pub use report::Problem;
