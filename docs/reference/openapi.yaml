@@ -214,6 +214,97 @@ paths:
         "400": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks:
+    get:
+      operationId: listStacks
+      x-served-by: manager
+      summary: List the stacks that have a service or a policy
+      description: Serves `swarm stack ls`.
+      responses:
+        "200":
+          description: The stacks of the client, by name.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/StackStatus"}}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}:
+    get:
+      operationId: inspectStack
+      x-served-by: manager
+      summary: Show the use, the grants and the quota of a stack
+      description: Serves `swarm stack inspect`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "200":
+          description: The stack.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/StackStatus"}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+    delete:
+      operationId: resetStack
+      x-served-by: manager
+      summary: Remove the grants, the quota and the restriction of a stack
+      description: Serves `swarm stack reset`. It fails while a deployer names the stack.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "204": {description: The policy is removed.}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/update:
+    post:
+      operationId: updateStack
+      x-served-by: manager
+      summary: Change the grants or the quota of a stack
+      description: Serves `swarm stack grant`, `revoke` and `quota`. The stack need not exist.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/StackPolicyUpdate"}
+      responses:
+        "200":
+          description: The policy is stored.
+          content:
+            application/json:
+              schema: {type: object, properties: {Warnings: {type: array, items: {type: string}}}}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/check:
+    post:
+      operationId: checkStack
+      x-served-by: manager
+      summary: List what admission would refuse in the objects of a stack file
+      description: Serves `swarm stack check`. It stores nothing.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/StackCheck"}
+      responses:
+        "200":
+          description: The violations that the current grants leave.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/Violation"}}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/routes:
     get:
       operationId: listRoutes
@@ -401,6 +492,63 @@ components:
       $ref: "#/components/responses/Error"
       description: This node is not a manager, or its manager is locked or not ready.
   schemas:
+    Grant:
+      type: object
+      properties:
+        Kind: {type: string, description: A flag of `swarm stack grant`.}
+        Value: {type: string}
+    Amounts:
+      type: object
+      description: By replicas, cpu (billionths of a core), memory (bytes), ports, networks, secret-bytes and config-bytes.
+      additionalProperties: {type: integer}
+    DefaultLimits:
+      type: object
+      properties:
+        NanoCPUs: {type: [integer, "null"]}
+        MemoryBytes: {type: [integer, "null"]}
+        Pids: {type: [integer, "null"]}
+    StackPolicy:
+      type: object
+      properties:
+        ID: {type: string}
+        Version: {type: object, properties: {Index: {type: integer}}}
+        Name: {type: string}
+        Restricted: {type: boolean}
+        Grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+        Quota: {$ref: "#/components/schemas/Amounts"}
+        DefaultLimits: {$ref: "#/components/schemas/DefaultLimits"}
+        Constraints: {type: array, items: {type: string}}
+    StackPolicyUpdate:
+      type: object
+      properties:
+        Grant: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+        Revoke: {type: array, items: {$ref: "#/components/schemas/Grant"}}
+        Quota: {$ref: "#/components/schemas/Amounts"}
+        Unlimited: {type: array, items: {type: string}}
+        DefaultLimits: {$ref: "#/components/schemas/DefaultLimits"}
+        AddConstraints: {type: array, items: {type: string}}
+        RemoveConstraints: {type: array, items: {type: string}}
+    StackStatus:
+      type: object
+      properties:
+        Name: {type: string}
+        Services: {type: integer}
+        Usage: {$ref: "#/components/schemas/Amounts"}
+        Policy: {oneOf: [{$ref: "#/components/schemas/StackPolicy"}, {type: "null"}]}
+    StackCheck:
+      type: object
+      properties:
+        Services: {type: array, items: {type: object}}
+        Networks: {type: array, items: {type: object}}
+        Secrets: {type: array, items: {type: object}}
+        Configs: {type: array, items: {type: object}}
+    Violation:
+      type: object
+      properties:
+        Object: {type: string}
+        Field: {type: string}
+        Message: {type: string}
+        Grant: {oneOf: [{$ref: "#/components/schemas/Grant"}, {type: "null"}]}
     AuditRecord:
       type: object
       properties:

@@ -3,11 +3,23 @@
 //! Invariants:
 //! - A credential only names a user. The state decides the rights on each request.
 //! - An object of another stack is absent from a [`View`], so no list, lookup or error reveals it.
+//! - Admission names every field of a spec, so a new field does not compile until it has a rule.
 //!
 //! The crate has no clock, randomness or I/O.
 
 mod principal;
 mod view;
 
+mod admission;
+mod grants;
+mod policy;
+mod quota;
+mod scaling;
+
+pub use admission::{Admission, check_stack, check_task_access, complete_admin_limits};
+pub use grants::{InvalidGrant, missing_registry_grant};
+pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName};
+pub use quota::{check_quota, stack_usage};
+pub use scaling::scaled_spec;
 pub use view::View;

@@ -57,7 +57,8 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
 }
 
 /// Returns a canonical form. Templates with equal canonical forms produce the same tasks.
-pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
+#[must_use]
+pub fn normalized(template: &TaskSpec) -> TaskSpec {
     let mut template = template_with_defaults(template);
     if let Some(container) = &mut template.container_spec {
         // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.

@@ -47,7 +47,7 @@ pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, remove_node, remove_service, rollback_service, set_registry_auth, update_service,
 };
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
-pub use defaults::insert_defaults;
+pub use defaults::{insert_defaults, normalized};
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};

@@ -1,6 +1,6 @@
 //! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
-use super::{ApiError, Context, audit, request::ApiRequest};
+use super::{ApiError, Context, audit, request::ApiRequest, stack_policy};
 use crate::{
     epochs,
     store::{ProposeError, ReadError, Store},
@@ -24,12 +24,14 @@ pub(super) struct WritePlan<T> {
     pub(super) output: T,
     /// Describes the write in the audit log. Empty for the default.
     pub(super) detail: String,
+    /// Whether the write only scales or restarts a service. It then restricts no stack.
+    pub(super) only_scales: bool,
 }
 
 impl<T> WritePlan<T> {
     /// Returns an operator's write without guards.
     pub(super) fn new(changes: Vec<Change>, output: T) -> Self {
-        Self { by: Actor::Operator, guards: Vec::new(), changes, output, detail: String::new() }
+        Self { by: Actor::Operator, guards: Vec::new(), changes, output, detail: String::new(), only_scales: false }
     }
 }
 
@@ -48,6 +50,8 @@ pub(super) async fn commit<T>(
         let view = request.authorize(state)?;
         let mut plan = plan_write(&view).map_err(|error| hide_other_stacks(&view, error))?;
         check_ownership(&view, &plan.changes)?;
+        let restricts = !view.principal.is_cluster_admin() && !plan.only_scales;
+        plan.guards.extend(stack_policy::enforce(&view.state, &mut plan.changes, restricts)?);
         // No write of a user follows the removal of its rights in the log.
         if let Subject::User(id, _) = request.subject {
             plan.guards.extend(view.state.version(Key::User(id)).map(|version| Guard::At(Key::User(id), version)));
@@ -55,13 +59,24 @@ pub(super) async fn commit<T>(
         audit::add_record(&view, request, &mut plan.changes, std::mem::take(&mut plan.detail));
         Ok::<_, ApiError>(plan)
     };
-    for _ in 0..ATTEMPTS_MAX {
+    let mut policy_lock = None;
+    for attempt in 0..ATTEMPTS_MAX {
         let plan = match plan_write(store.state()) {
             Err(_) => plan_write(linearizable_state(store).await?)?,
             Ok(plan) => plan,
         };
         if plan.changes.is_empty() {
             return Ok(plan.output);
+        }
+        // A write that only reads a policy joins the queue after its first conflict.
+        let read = plan.guards.iter().filter_map(|guard| if let (Guard::At(key, _), 1..) = (guard, attempt) { Some(*key) } else { None });
+        let lock = context.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
+        if let Some(lock) = lock.filter(|_| policy_lock.is_none()) {
+            policy_lock = lock.try_lock().ok();
+            if policy_lock.is_none() {
+                policy_lock = Some(lock.lock().await);
+                continue;
+            }
         }
         let batch = Batch { by: plan.by, guards: plan.guards, changes: plan.changes };
         match store.propose(batch).await {

@@ -1,6 +1,6 @@
 //! Holds the dependencies that all API handlers share.
 
-use super::audit::RefusalLimiter;
+use super::{audit::RefusalLimiter, stack_policy::PolicyLocks};
 use crate::{
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
@@ -53,6 +53,7 @@ pub struct Context {
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.
     pub(super) networks_lock: Arc<Mutex<()>>,
+    pub(super) policy_locks: Arc<PolicyLocks>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
     pub(super) refusals: Arc<RefusalLimiter>,
@@ -73,6 +74,7 @@ impl Context {
             node_id,
             ports_lock,
             networks_lock,
+            policy_locks: Arc::default(),
             events,
             logs,
             refusals: Arc::default(),

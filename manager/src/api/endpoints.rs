@@ -4,7 +4,7 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, swarm, tasks, users},
+    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, stacks, swarm, tasks, users},
     request::ApiRequest,
     status::ApiResult,
 };
@@ -36,6 +36,11 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("POST", "/swarm/users/{id}/update", "user.update", Users, Write(|c, r| users::update(c, r).boxed())),
     endpoint("POST", "/swarm/users/{id}/rotate", "user.rotate", Users, Write(|c, r| users::rotate(c, r).boxed())),
     endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())),
+    endpoint("GET", "/swarm/stacks", "stack.list", Right::Read, Read(stacks::list)),
+    endpoint("GET", "/swarm/stacks/{id}", "stack.inspect", Right::Read, Read(stacks::inspect)),
+    endpoint("POST", "/swarm/stacks/{id}/check", "stack.check", Right::Read, Read(stacks::check)),
+    endpoint("POST", "/swarm/stacks/{id}/update", "stack.update", Cluster, Write(|c, r| stacks::update(c, r).boxed())),
+    endpoint("DELETE", "/swarm/stacks/{id}", "stack.reset", Cluster, Write(|c, r| stacks::reset(c, r).boxed())),
     endpoint("GET", "/events", "event.list", Right::Read, Stream(events::stream)),
     endpoint("GET", "/nodes", "node.list", Right::Read, LeaderRead(nodes::list)),
     endpoint("GET", "/nodes/{id}", "node.inspect", Right::Read, LeaderRead(nodes::inspect)),
@@ -226,7 +231,7 @@ mod tests {
     #[test]
     fn only_reads_without_reachability_are_local() {
         for Endpoint { method, path, handler, .. } in ENDPOINTS {
-            let changes_no_state = ["/swarm/backup", "/swarm/renew-expired"].contains(path);
+            let changes_no_state = ["/swarm/backup", "/swarm/stacks/{id}/check", "/swarm/renew-expired"].contains(path);
             assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
             assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
         }

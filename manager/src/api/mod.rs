@@ -29,6 +29,7 @@ mod credentials;
 mod ineffective;
 mod payload_kind;
 mod resolve;
+mod stack_policy;
 mod unsupported;
 
 #[cfg(test)]

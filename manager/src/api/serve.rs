@@ -77,7 +77,9 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
             record_refusal(context, audit::refused(describe(context, &request), error)).await;
         }
         // A backup must not depend on a write, which fails on a full disk.
-        Ok(_) if !is_write && endpoint.method != "GET" => record_in_background(context, describe(context, &request)).await,
+        Ok(_) if !is_write && endpoint.method != "GET" && endpoint.action != "stack.check" => {
+            record_in_background(context, describe(context, &request)).await
+        }
         _ => {}
     }
     result

@@ -8,7 +8,7 @@ use axum::{
 };
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
-use swarm_access::{Denial, InvalidCredential};
+use swarm_access::{Denial, InvalidCredential, PolicyError};
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
@@ -149,6 +149,12 @@ pub enum ApiError {
     Constraint(#[from] ConstraintError),
     #[error(transparent)]
     Label(#[from] MalformedLabel),
+    #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
+    AccountWithoutStack,
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
+    #[error("the request has more than {limit} {items}")]
+    TooMany { items: &'static str, limit: usize },
     #[error(transparent)]
     Unavailable(Box<FeatureUnavailable>),
     /// A template in the container spec cannot be expanded.
@@ -295,6 +301,9 @@ impl ApiError {
             | Self::Resolve(ResolveError::Ambiguous { .. })
             | Self::AmbiguousNetwork { .. }
             | Self::Malformed(_)
+            | Self::AccountWithoutStack
+            | Self::Policy(_)
+            | Self::TooMany { .. }
             | Self::InvalidNodeField { .. }
             | Self::PayloadVersion(_)
             | Self::NoPreviousAuth

@@ -83,11 +83,12 @@ struct CachedInputs {
 
 impl CachedInputs {
     fn refresh(&mut self, state: &State) {
-        let index = state.changed(Table::Services).max(state.changed(Table::Cluster));
+        let policies = state.changed(Table::StackPolicies);
+        let index = state.changed(Table::Services).max(state.changed(Table::Cluster)).max(policies);
         if self.names_index.replace(index) != Some(index) {
             self.names = routed_names(state, &compile_routes(state).routes);
         }
-        let index = state.changed(Table::Secrets);
+        let index = state.changed(Table::Secrets).max(policies);
         if self.secrets_index.replace(index) != Some(index) {
             self.secrets = SecretIndex::new(state);
         }
@@ -220,5 +221,6 @@ fn is_relevant(event: &Event) -> bool {
     let mut services = event.old.iter().chain(&event.new).filter_map(Object::as_service);
     matches!(event.key, Key::Cluster | Key::Node(_))
         || affects_certificates(event)
+        || super::routes::changes_restriction(event)
         || services.any(|service| has_routing_labels(&service.current.spec.labels))
 }

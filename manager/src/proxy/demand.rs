@@ -3,7 +3,7 @@
 use rustls_pki_types::ServerName;
 use std::collections::BTreeMap;
 use swarm_pki::ServerCertificate;
-use swarm_routing::Route;
+use swarm_routing::{Route, is_host_granted};
 use swarm_state::State;
 use swarm_types::{CERTIFICATE_LABEL, SecretId, Timestamp, Version};
 
@@ -52,7 +52,9 @@ impl SecretIndex {
                 id: secret.id,
                 starts_at: Timestamp::from_system(parsed.not_before),
             };
-            for name in parsed.names.into_iter().filter(|name| is_certifiable(name)) {
+            let restriction = state.access().restriction(&secret.spec.labels);
+            let is_granted = |name: &str| restriction.is_none_or(|policy| is_host_granted(&policy.grants, name));
+            for name in parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)) {
                 index.0.entry(name).or_default().push(certificate);
             }
         }

@@ -2,17 +2,38 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 use swarm_planner::Constraint;
-use swarm_routing::RouteSet;
-use swarm_state::{Node, State};
-use swarm_types::{NodeState, ProxySpec};
+use swarm_routing::{RouteSet, StackBoundaries};
+use swarm_state::{Event, Node, Object, State};
+use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec};
+
+/// Tells by its labels whether messages may name an object.
+pub(crate) type Visibility<'a> = &'a dyn Fn(&Labels) -> bool;
 
 /// Returns no routes while the proxy is off. The older service wins a conflict.
 pub(crate) fn compile_routes(state: &State) -> RouteSet {
+    compile_routes_for(state, &|_| true)
+}
+
+pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteSet {
     let Some(proxy) = state.proxy() else { return RouteSet::default() };
     let mut services: Vec<_> = state.services().collect();
     services.sort_by_key(|service| (service.created_at, service.id));
     let specs: Vec<_> = services.iter().map(|service| (service.id, &*service.current.spec)).collect();
-    swarm_routing::compile(&specs, proxy)
+    compile_specs(state, &specs, proxy, shows)
+}
+
+pub(crate) fn compile_specs(state: &State, specs: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec, shows: Visibility<'_>) -> RouteSet {
+    let restriction = &|labels: &Labels| state.access().restriction(labels).map(|policy| &**policy);
+    swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows })
+}
+
+/// Ignores a policy that a write under a quota has only renewed.
+pub(crate) fn changes_restriction(event: &Event) -> bool {
+    let [old, new] = [&event.old, &event.new].map(|object| match object {
+        Some(Object::StackPolicy(policy)) if policy.restricted => Some(&policy.grants),
+        _ => None,
+    });
+    old != new
 }
 
 /// Whether the node should run a proxy. A drained node does, because DNS still points to it.

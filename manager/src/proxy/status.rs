@@ -8,7 +8,7 @@ use super::{
     },
     demand::{RoutedNames, SecretIndex, routed_names},
     plan::needs_acme,
-    routes::{compile_routes, has_ready_node, node_addresses, runs_on},
+    routes::{Visibility, compile_routes_for, has_ready_node, node_addresses, runs_on},
     served::{Selection, select},
 };
 use std::{
@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 use swarm_planner::service_status;
-use swarm_routing::{Backend, Problem, Route};
+use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
 use swarm_template::human;
 use swarm_types::{
@@ -31,12 +31,17 @@ const LABEL_ADVICE: &str = "Correct the labels of the service";
 /// Only the operator can renew a secret. Certbot renews 30 days before the expiry.
 const SECRET_TIME_LEFT_MIN: Duration = Duration::from_secs(14 * 86_400);
 
-pub(crate) fn list_routes(state: &State, now: Timestamp) -> RouteList {
+pub(super) fn list_routes(state: &State, now: Timestamp) -> RouteList {
+    list_routes_for(state, now, &|_| true)
+}
+
+pub(crate) fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> RouteList {
     let ca_cert = state.cluster().and_then(|cluster| cluster.route_ca.as_ref()).map(|root| root.chain.clone()).unwrap_or_default();
     let Some(proxy) = state.proxy() else { return RouteList { ca_cert, ..RouteList::default() } };
-    let compiled = compile_routes(state);
+    let compiled = compile_routes_for(state, shows);
     let view = StatusView {
         state,
+        shows,
         proxy,
         problems: &compiled.problems,
         node_problem: check_nodes(state, proxy),
@@ -64,6 +69,7 @@ pub(super) fn check_nodes(state: &State, proxy: &ProxySpec) -> Option<Finding> {
 
 struct StatusView<'a> {
     state: &'a State,
+    shows: Visibility<'a>,
     proxy: &'a ProxySpec,
     problems: &'a [Problem],
     node_problem: Option<Finding>,
@@ -107,7 +113,8 @@ impl StatusView<'_> {
         let mut names = route.certificate_names();
         // The proxy selects the certificate by the client's name, so any secret may serve a route without names.
         if route.is_tls() && names.is_empty() {
-            names.extend(self.secrets.names().filter(|name| self.secrets.best(name, self.now).is_some()).cloned().chain([String::new()]));
+            let is_shown = |name: &&String| self.secrets.best(name, self.now).is_some_and(|best| self.secret_name(best.id) != HIDDEN_NAME);
+            names.extend(self.secrets.names().filter(is_shown).cloned().chain([String::new()]));
         }
         for name in &names {
             let Some(certificate) = self.state.certificate_named(name) else {
@@ -140,7 +147,7 @@ impl StatusView<'_> {
         let (source, secret, expires_at) = match select(self.state, certificate, self.now)? {
             Selection::Secret(secret) => {
                 let parsed = self.secrets.covering(&certificate.name).find(|parsed| parsed.id == secret.id)?;
-                (CertificateSource::Secret, secret.spec.name.clone(), parsed.expires_at)
+                (CertificateSource::Secret, self.secret_name(secret.id).to_owned(), parsed.expires_at)
             }
             Selection::Acme(keyed) => (CertificateSource::Acme, String::new(), keyed.expires_at),
             Selection::ClusterCa(keyed) => (CertificateSource::ClusterCa, String::new(), keyed.expires_at),
@@ -221,11 +228,13 @@ impl StatusView<'_> {
     }
 
     fn service_name(&self, id: ServiceId) -> &str {
-        self.state.service(id).map_or("", |service| &service.current.spec.name)
+        self.state
+            .service(id)
+            .map_or("", |service| if (self.shows)(&service.current.spec.labels) { &service.current.spec.name } else { HIDDEN_NAME })
     }
 
     fn secret_name(&self, id: SecretId) -> &str {
-        self.state.secret(id).map_or("", |secret| &secret.spec.name)
+        self.state.secret(id).map_or("", |secret| if (self.shows)(&secret.spec.labels) { &secret.spec.name } else { HIDDEN_NAME })
     }
 }
 

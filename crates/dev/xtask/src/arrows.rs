@@ -21,7 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-planner", &["swarm-types", "swarm-state"]),
     ("swarm-routing", &["swarm-types"]),
     ("swarm-protocol", &["swarm-types", "swarm-routing"]),
-    ("swarm-access", &["swarm-types", "swarm-state", "swarm-protocol"]),
+    ("swarm-access", &["swarm-types", "swarm-planner", "swarm-routing", "swarm-template", "swarm-state", "swarm-protocol"]),
     ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),

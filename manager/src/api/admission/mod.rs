@@ -10,7 +10,7 @@ pub(super) mod payload;
 pub(super) mod proxy;
 mod random_names;
 pub(super) mod service;
-mod service_spec;
+pub(super) mod service_spec;
 pub(super) mod swarm;
 mod templates;
 pub(super) mod user;
@@ -73,6 +73,8 @@ pub(super) trait StatefulSteps {
         None
     }
 
+    /// Admits the spec of a deployer first, so that no other error reveals an object of another stack.
+    ///
     /// Resolves the object's own name, and then the names in its spec. A create needs an unused name. An update looks up `target`.
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved>;
 

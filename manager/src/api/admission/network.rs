@@ -1,8 +1,8 @@
 //! Admits new cluster networks.
 
 use super::{StatefulSteps, StatelessSteps};
-use crate::api::{Context, commit::WritePlan, request::ApiRequest, status::ApiResult, unsupported};
-use swarm_access::View;
+use crate::api::{Context, commit::WritePlan, request::ApiRequest, stack_policy::restriction_warning, status::ApiResult, unsupported};
+use swarm_access::{Admission, View};
 use swarm_planner::new_network;
 use swarm_state::State;
 use swarm_types::{
@@ -16,37 +16,47 @@ pub(in crate::api) struct CreateNetwork {
 }
 
 impl StatelessSteps for CreateNetwork {
-    type Valid = CheckedNetwork;
+    type Valid = ValidNetwork;
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         Ok(Self { spec: request.json()? })
     }
 
-    fn validate(self, _: &ApiRequest) -> ApiResult<CheckedNetwork> {
+    fn validate(self, _: &ApiRequest) -> ApiResult<ValidNetwork> {
         unsupported::reject(unsupported::NETWORK, &self.spec)?;
-        Ok(check_network(self.spec)?)
+        Ok(ValidNetwork { checked: check_network(self.spec.clone())?, request: self.spec })
     }
 }
 
-impl StatefulSteps for CheckedNetwork {
-    type Resolved = ();
-    type Output = NetworkId;
+pub(in crate::api) struct ValidNetwork {
+    request: NetworkCreate,
+    checked: CheckedNetwork,
+}
+
+impl StatefulSteps for ValidNetwork {
+    /// A warning for the client.
+    type Resolved = Option<String>;
+    type Output = (NetworkId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
         Some(&context.networks_lock)
     }
 
-    fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
-        let driver = &self.spec.driver_configuration.name;
-        if self.spec.is_node_local() && !view.state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
+        let spec = &self.checked.spec;
+        if let Some(admission) = Admission::of(view, &spec.labels, None)? {
+            admission.admit_network(&self.request)?;
+        }
+        let driver = &spec.driver_configuration.name;
+        if spec.is_node_local() && !view.state.nodes().any(|node| node.api.description.engine.has_plugin("Network", driver)) {
             return Err(InvalidNetwork::PluginNotFound(driver.clone()).into());
         }
-        Ok(())
+        Ok(restriction_warning(view, &spec.labels))
     }
 
     /// The allocator checks the name, the subnets and the VNI while it allocates them.
-    fn plan(&self, state: &State, (): ()) -> ApiResult<WritePlan<NetworkId>> {
-        let (id, guards, changes) = new_network(state, self, crate::now(), &mut rand::random::<[u8; 16]>)?;
-        Ok(WritePlan { guards, ..WritePlan::new(changes, id) })
+    fn plan(&self, state: &State, warning: Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
+        let (id, guards, changes) = new_network(state, &self.checked, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        Ok(WritePlan { guards, ..WritePlan::new(changes, (id, warning)) })
     }
 }

@@ -5,7 +5,7 @@ use crate::api::{
     ApiError, Context, commit::WritePlan, payload_kind::PayloadKind, request::ApiRequest, resolve, status::ApiResult, unsupported,
 };
 use std::{marker::PhantomData, sync::Arc};
-use swarm_access::View;
+use swarm_access::{Admission, View};
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
@@ -41,6 +41,9 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
     type Output = K;
 
     fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
+        if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
+            admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
+        }
         match K::named(&view.state, &self.spec.name) {
             Some(_) => Err(ApiError::PayloadExists { kind: K::NOUN, name: self.spec.name.clone() }),
             None => Ok(()),
@@ -78,7 +81,11 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
     type Output = ();
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
-        Ok(PayloadObject::clone(resolve::payload::<K>(view, target)?))
+        let object = resolve::payload::<K>(view, target)?;
+        if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))? {
+            admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &object.spec.data)?)?;
+        }
+        Ok(PayloadObject::clone(object))
     }
 
     fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
@@ -97,11 +104,12 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
     }
 }
 
-fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<()> {
+/// Returns the names for which the proxy would use the data.
+fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<Vec<String>> {
     if K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL) {
-        swarm_pki::ServerCertificate::from_pem(data.bytes()).map_err(ApiError::CertificateSecret)?;
+        return Ok(Vec::from_iter(swarm_pki::ServerCertificate::from_pem(data.bytes()).map_err(ApiError::CertificateSecret)?.names));
     }
-    Ok(())
+    Ok(Vec::new())
 }
 
 /// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.

@@ -3,23 +3,25 @@
 //! `Context::ports_lock` serializes these writes. If an election still lets two services claim one route, the older one keeps it.
 
 use crate::api::{ApiError, status::ApiResult};
-use swarm_routing::{Route, check_route_labels, compile, has_routing_labels};
+use swarm_access::View;
+use swarm_routing::{Route, check_route_labels, has_routing_labels};
 use swarm_state::{Guard, Service, State, Table};
 use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec, Severity};
 
 /// Checks a resolved spec. An error that `existing` already has passes, so that every stored service can be scaled.
-pub(super) fn check_service(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
-    super::api_port::check_service(state, spec)?;
+pub(super) fn check_service(view: &View, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+    super::api_port::check_service(&view.state, spec)?;
     let id = existing.map_or(ServiceId::from_random([0; 16]), |service| service.id);
-    let mut errors = list_errors(state, id, spec);
+    let mut errors = list_errors(view, id, spec);
     if let Some(service) = existing.filter(|_| !errors.is_empty()) {
-        let stored = list_errors(state, id, &service.current.spec);
+        let stored = list_errors(view, id, &service.current.spec);
         errors.retain(|error| !stored.contains(error));
     }
     if errors.is_empty() { Ok(()) } else { Err(ApiError::Routes(errors)) }
 }
 
-fn list_errors(state: &State, id: ServiceId, spec: &ServiceSpec) -> Vec<String> {
+fn list_errors(view: &View, id: ServiceId, spec: &ServiceSpec) -> Vec<String> {
+    let state = &view.state;
     let Some(proxy) = state.proxy() else { return check_route_labels(&spec.labels).err().iter().map(ToString::to_string).collect() };
     let taken = find_proxy_port(proxy, spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports));
     let mut errors =
@@ -31,7 +33,7 @@ fn list_errors(state: &State, id: ServiceId, spec: &ServiceSpec) -> Vec<String> 
     others.sort_by_key(|service| service.created_at);
     // The last service loses every conflict.
     let services: Vec<_> = others.iter().map(|service| (service.id, &*service.current.spec)).chain([(id, spec)]).collect();
-    let compiled = compile(&services, proxy);
+    let compiled = crate::proxy::compile_specs(state, &services, proxy, &|labels| view.covers(labels));
     let own = compiled.problems.into_iter().filter(|problem| problem.service == id && problem.severity == Severity::Error);
     errors.extend(own.map(|problem| problem.message));
     let is_backend = compiled.routes.iter().flat_map(Route::all_backends).any(|backend| backend.service == id);
@@ -72,7 +74,8 @@ fn find_proxy_port<'a>(proxy: &ProxySpec, ports: impl IntoIterator<Item = &'a Po
 }
 
 /// Names everything that keeps a route of a stored service from working as its labels say.
-pub(in crate::api) fn route_warnings(state: &State, service: &Service) -> Vec<String> {
+pub(in crate::api) fn route_warnings(view: &View, service: &Service) -> Vec<String> {
+    let state = &view.state;
     let spec = &service.current.spec;
     if state.proxy().is_none() {
         let has_route = spec.labels.contains_key(ROUTE_LABEL);
@@ -84,6 +87,6 @@ pub(in crate::api) fn route_warnings(state: &State, service: &Service) -> Vec<St
     {
         return Vec::new();
     }
-    let problems = crate::proxy::compile_routes(state).problems.into_iter();
+    let problems = crate::proxy::compile_routes_for(state, &|labels| view.covers(labels)).problems.into_iter();
     problems.filter(|problem| problem.service == service.id).map(|problem| problem.message).collect()
 }

@@ -1,14 +1,17 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, payload, proxy, random_names, service_spec};
-use crate::api::{ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, status::ApiResult};
+use super::{StatefulSteps, StatelessSteps, payload, proxy, random_names, service_spec, templates};
+use crate::api::{
+    ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, stack_policy::restriction_warning, status::ApiResult,
+};
 use std::sync::Arc;
-use swarm_access::View;
+use swarm_access::{Admission, View, complete_admin_limits, scaled_spec};
 use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
-use swarm_state::{Guard, Key, Network, Service, State, Table};
+use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
-    ENGINE_NETWORKS, Extensions, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
-    validate::{PortHolder, check_ports_free},
+    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    access::{Right, stack_of},
+    validate::{ImageReference, PortHolder, check_ports_free},
 };
 use tokio::sync::Mutex;
 
@@ -37,39 +40,44 @@ impl StatelessSteps for CreateService {
         Self { spec: service_spec::complete(self.spec), ..self }
     }
 
-    fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
+    fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
+        templates::check_count(request.subject, &self.spec)?;
         service_spec::validate(&self.spec).map(|()| self)
     }
 }
 
 impl StatefulSteps for CreateService {
-    type Resolved = ServiceSpec;
-    type Output = ServiceId;
+    /// With a warning for the client.
+    type Resolved = (ServiceSpec, Option<String>);
+    type Output = (ServiceId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
         depends_on_all_services(context, &self.spec).then_some(&context.ports_lock)
     }
 
-    fn resolve(&self, view: &View, _: &str) -> ApiResult<ServiceSpec> {
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
         let mut spec = self.spec.clone();
+        apply_policy(view, &mut spec, None)?;
         if self.is_unnamed {
             spec.name = unused_name(&view.state);
         } else if view.state.service_named(&spec.name).is_some() {
             return Err(ApiError::ServiceExists(spec.name));
         }
-        resolve_networks(view, spec)
+        let spec = resolve_networks(view, spec)?;
+        proxy::check_service(view, &spec, None)?;
+        let warning = restriction_warning(view, &spec.labels);
+        Ok((spec, warning))
     }
 
-    fn check(&self, _: &Context, state: &State, spec: &ServiceSpec) -> ApiResult<Vec<Guard>> {
-        proxy::check_service(state, spec, None)?;
+    fn check(&self, _: &Context, state: &State, (spec, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
         check_labels(spec, None)?;
         check_dependencies(state, spec, None)
     }
 
-    fn plan(&self, _: &State, spec: ServiceSpec) -> ApiResult<WritePlan<ServiceId>> {
+    fn plan(&self, _: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
         let (id, mut changes) = new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
-        Ok(WritePlan::new(changes, id))
+        Ok(WritePlan::new(changes, (id, warning)))
     }
 }
 
@@ -102,7 +110,7 @@ impl StatelessSteps for UpdateService {
     fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
         match &self.spec {
             Some(spec) if spec.name.is_empty() => return Err(ApiError::Rename),
-            Some(spec) => service_spec::validate(spec)?,
+            Some(spec) => templates::check_count(request.subject, spec).and_then(|()| service_spec::validate(spec))?,
             None => {}
         }
         // This parameter is read here, because errors in the spec take precedence.
@@ -118,11 +126,16 @@ impl StatelessSteps for UpdateService {
 pub(in crate::api) struct ResolvedUpdate {
     service: Arc<Service>,
     spec: ServiceSpec,
+    auth: Option<Arc<RegistryAuth>>,
+    only_scales: bool,
+    /// Keeps a failing update from restoring a spec that its client may not deploy.
+    drops_previous: bool,
+    warning: Option<String>,
 }
 
 impl StatefulSteps for UpdateService {
     type Resolved = ResolvedUpdate;
-    type Output = ServiceId;
+    type Output = (ServiceId, Option<String>);
 
     fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
         self.spec.as_ref().is_none_or(|spec| depends_on_all_services(context, spec)).then_some(&context.ports_lock)
@@ -130,35 +143,73 @@ impl StatefulSteps for UpdateService {
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let service = resolve::service(view, target)?;
+        let scaled = self.as_scaling(view, service);
+        if scaled.is_none() {
+            view.principal.require(Right::Deploy)?;
+        }
         self.check_applies_to(service)?;
-        // A rollback resolves and checks the previous spec again, because its dependencies may have been removed.
+        let service = Arc::clone(service);
+        if let Some(spec) = scaled {
+            let auth = service.current.registry_auth.clone();
+            return Ok(ResolvedUpdate { service, spec, auth, only_scales: true, drops_previous: false, warning: None });
+        }
+        // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
         let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
-        let spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?;
-        Ok(ResolvedUpdate { service: Arc::clone(service), spec: resolve_networks(view, spec.clone())? })
+        let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
+        let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
+        let spec = resolve_networks(view, spec)?;
+        proxy::check_service(view, &spec, Some(&service))?;
+        let may_roll_back = spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+        Ok(ResolvedUpdate {
+            auth: self.choose_auth(view, &service, &spec),
+            only_scales: false,
+            drops_previous: may_roll_back && admission.is_some_and(|admission| admission.is_privileged(&service.current.spec)),
+            warning: restriction_warning(view, &spec.labels),
+            service,
+            spec,
+        })
     }
 
-    fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
-        proxy::check_service(state, spec, Some(service))?;
+    fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec, .. }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
         check_dependencies(state, spec, Some(service))
     }
 
-    fn plan(&self, _: &State, ResolvedUpdate { service, spec }: ResolvedUpdate) -> ApiResult<WritePlan<ServiceId>> {
-        if self.spec.is_none() {
-            let changes = rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?;
-            return Ok(WritePlan::new(changes, service.id));
+    fn plan(&self, _: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
+        let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
+        // A rollback whose spec has gained limits or constraints is stored as an update.
+        let mut changes = if self.spec.is_none() && service.previous.as_ref().is_some_and(|previous| *previous.spec == spec) {
+            rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
+        } else {
+            update_service(&service, spec, crate::now(), &mut rand::random::<[u8; 16]>)
+        };
+        set_registry_auth(&mut changes, auth);
+        for change in changes.iter_mut().filter(|_| drops_previous) {
+            if let Change::Put { object: Object::Service(updated), .. } = change {
+                Arc::make_mut(updated).previous = None;
+            }
         }
-        let mut changes = update_service(&service, spec, crate::now(), &mut rand::random::<[u8; 16]>);
-        if self.auth.is_some() {
-            set_registry_auth(&mut changes, self.auth.clone());
-        } else if let Some(previous) = service.previous.as_ref().filter(|_| self.uses_previous_auth) {
-            set_registry_auth(&mut changes, previous.registry_auth.clone());
-        }
-        Ok(WritePlan::new(changes, service.id))
+        Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
     }
 }
 
 impl UpdateService {
+    /// Returns the spec to store if the request needs only the right to scale. The spec of an admin is always stored as sent.
+    fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
+        let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
+        scaled_spec(view, &service.current.spec, self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?)
+    }
+
+    /// Stored credentials may be an admin's. A deployer must neither send them to another registry nor pull another repository with them.
+    fn choose_auth(&self, view: &View, service: &Service, spec: &ServiceSpec) -> Option<Arc<RegistryAuth>> {
+        let StoredSpec { spec: source, registry_auth, .. } = match (&self.spec, &self.auth) {
+            (Some(_), Some(auth)) => return Some(Arc::clone(auth)),
+            (Some(_), None) if !self.uses_previous_auth => &service.current,
+            _ => service.previous.as_ref()?,
+        };
+        registry_auth.clone().filter(|_| view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec))
+    }
+
     /// Checks that the request fits this service and version. These errors take precedence over unknown network names.
     fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
         match &self.spec {
@@ -170,6 +221,32 @@ impl UpdateService {
             _ => Err(ApiError::OutOfSequence),
         }
     }
+}
+
+/// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only gets the default limits.
+fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> ApiResult<Option<Admission<'a>>> {
+    let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))? else {
+        // New limits would replace the tasks of a service that the admin only scales.
+        if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
+            && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
+        {
+            complete_admin_limits(policy, &mut spec.task_template);
+        }
+        return Ok(None);
+    };
+    // Admission must see the network that an id prefix selects. It reports the missing ones together with all other violations.
+    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+        if let Ok(network) = resolve::network(view, &config.target) {
+            config.target = network.id.to_string();
+        }
+    }
+    admission.admit_service(spec)?;
+    Ok(Some(admission))
+}
+
+fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
+    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
+    Some((image.domain, image.path))
 }
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.
@@ -186,7 +263,10 @@ fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec
 
 /// Rejects a malformed label unless `existing` already has it, because clients send all labels back when they scale a service.
 fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
-    let (_, malformed) = Extensions::parse(&spec.labels);
+    let (extensions, malformed) = Extensions::parse(&spec.labels);
+    if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
+        return Err(ApiError::AccountWithoutStack);
+    }
     let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
     new.map_or(Ok(()), |label| Err(label.into()))
 }

@@ -11,7 +11,7 @@ use swarm_types::{
     },
 };
 
-pub(super) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
+pub(in crate::api) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
     let mode = &mut spec.mode;
     if mode.global.is_none() && mode.replicated_job.is_none() && mode.global_job.is_none() {
         mode.replicated.get_or_insert_with(ReplicatedService::default).replicas.get_or_insert(1);

@@ -1,10 +1,27 @@
 //! Expands a spec's templates with sample values, so that a mistake fails the request instead of the tasks.
 
+use crate::api::{ApiError, status::ApiResult};
+use swarm_protocol::Subject;
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{ContainerSpec, Mount, ServiceSpec};
 
 /// Templates in specs only compose names. These limits bound the CPU time that a broken or malicious one costs.
 const LIMITS: Limits = Limits { steps_max: 100_000, bytes_max: 1 << 20, depth_max: 100 };
+
+/// [`LIMITS`] apply to each text, so a client without root on a manager gets only this many.
+const TEMPLATES_MAX: usize = 64;
+
+pub(super) fn check_count(subject: Subject, spec: &ServiceSpec) -> ApiResult<()> {
+    let Some(container) = spec.task_template.container_spec.as_ref().filter(|_| subject != Subject::Local) else { return Ok(()) };
+    let paths = container.mounts.iter().flat_map(|mount| [&mount.source, &mount.target]);
+    let volumes = container.mounts.iter().flat_map(|mount| &mount.volume_options);
+    let options =
+        volumes.flat_map(|volume| volume.labels.values().chain(volume.driver_config.iter().flat_map(|driver| driver.options.values())));
+    if container.env.iter().chain(paths).chain(options).filter(|text| text.contains("{{")).count() > TEMPLATES_MAX {
+        return Err(ApiError::TooMany { items: "values with a template", limit: TEMPLATES_MAX });
+    }
+    Ok(())
+}
 
 /// Returns the container spec of a sample task, or Docker's message for the first invalid template.
 pub(super) fn expand_sample(spec: &ServiceSpec) -> Result<ContainerSpec, String> {

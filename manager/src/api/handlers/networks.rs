@@ -59,8 +59,9 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
-    let id = admit::<CreateNetwork>(context, request).await?;
-    let warning = context.store.state().network(id).map(|network| ineffective::network_warning(&network.spec)).unwrap_or_default();
+    let (id, restriction) = admit::<CreateNetwork>(context, request).await?;
+    let ineffective = context.store.state().network(id).map(|network| ineffective::network_warning(&network.spec));
+    let warning = ineffective.into_iter().filter(|text| !text.is_empty()).chain(restriction).collect::<Vec<_>>().join("; ");
     json(StatusCode::CREATED, &NetworkCreated { id: id.to_string(), warning })
 }
 

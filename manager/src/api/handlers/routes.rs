@@ -9,7 +9,7 @@ use http::StatusCode;
 use swarm_access::View;
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
-    let mut list = crate::proxy::list_routes(&view.state, crate::now());
+    let mut list = crate::proxy::list_routes_for(&view.state, crate::now(), &|labels| view.covers(labels));
     list.routes.retain(|route| view.state.service_named(&route.service).is_some_and(|service| view.shows_service(service)));
     json(StatusCode::OK, &list)
 }

@@ -71,8 +71,8 @@ struct CreateResponse {
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
-    let id = admit::<CreateService>(context, request).await?;
-    json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id) })
+    let (id, warning) = admit::<CreateService>(context, request).await?;
+    json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id, warning) })
 }
 
 #[derive(Serialize)]
@@ -83,8 +83,8 @@ struct UpdateResponse {
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
-    let id = admit::<UpdateService>(context, request).await?;
-    json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id)).filter(|list| !list.is_empty()) })
+    let (id, warning) = admit::<UpdateService>(context, request).await?;
+    json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()) })
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -92,12 +92,15 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
     Ok(empty(StatusCode::OK))
 }
 
-fn warnings(context: &Context, request: &ApiRequest, id: ServiceId) -> Vec<String> {
-    let mut warnings = Vec::new();
+fn warnings(context: &Context, request: &ApiRequest, id: ServiceId, of_admission: Option<String>) -> Vec<String> {
+    let mut warnings = Vec::from_iter(of_admission);
     warnings.extend(RegistryAuth::parse(request.registry_auth()).err().map(|error| error.to_string()));
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
     warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
-    warnings.extend(state.service(id).iter().flat_map(|service| route_warnings(&state, service)));
+    // The client may have lost its rights since the write.
+    if let Ok(view) = request.authorize(state) {
+        warnings.extend(view.state.service(id).iter().flat_map(|service| route_warnings(&view, service)));
+    }
     warnings
 }

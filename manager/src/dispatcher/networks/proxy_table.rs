@@ -2,7 +2,7 @@
 //!
 //! The maps are persistent, so a session finds its difference in the time of the changes.
 
-use crate::proxy::{affects_certificates, compile_routes, pending_challenges, runs_on, served_certificates};
+use crate::proxy::{affects_certificates, changes_restriction, compile_routes, pending_challenges, runs_on, served_certificates};
 use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ impl ProxyTable {
     pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
         let Some(spec) = state.proxy() else { return self.config.spec.enabled.then(Self::default) };
         let mut table = self.clone();
-        let changes_routes = *self.config.spec != *spec || events.iter().any(changes_template);
+        let changes_routes = *self.config.spec != *spec || events.iter().any(|event| changes_template(event) || changes_restriction(event));
         if changes_routes {
             table.config.spec = Arc::new(spec.clone());
             table.update_routes(state);

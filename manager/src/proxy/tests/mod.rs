@@ -8,6 +8,7 @@ use super::{
     certificate_loop::sign_changes,
     demand::{SecretIndex, routed_names},
     plan::{CertificatePlan, PlanInput, plan_certificates},
+    status::list_routes,
     *,
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

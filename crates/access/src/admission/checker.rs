@@ -1,0 +1,130 @@
+//! Collects the violations of one object.
+
+use crate::{
+    View,
+    grants::{Field, normalize_grant},
+};
+use std::collections::BTreeSet;
+use swarm_routing::defined_objects;
+use swarm_state::State;
+use swarm_types::{
+    Labels,
+    access::{Grant, GrantKind, StackCheck, StackPolicy, Violation, stack_of},
+    validate::NAME_CHARS_MAX,
+};
+
+/// Further violations of one object appear once these are cured.
+const VIOLATIONS_MAX: usize = 100;
+/// A longer message is cut off. The client chooses parts of it.
+const MESSAGE_CHARS_MAX: usize = 400;
+const TEMPLATE_ACTIONS_MAX: usize = 16;
+
+/// What a violation gives to a process in the task.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Risk {
+    /// Nothing: the rule only limits what a deployer may ask for.
+    Deployment,
+    OtherStacks,
+    Host,
+}
+
+/// The source of a spec.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Request,
+    File(&'a StackFile),
+    /// The state. Only violations of at least this risk count.
+    Stored(Risk),
+}
+
+/// The objects that a stack has once its file is deployed.
+pub(super) struct StackFile {
+    names: BTreeSet<(GrantKind, String)>,
+    pub(super) routing_objects: BTreeSet<String>,
+}
+
+impl StackFile {
+    pub(super) fn new(state: &State, stack: &str, StackCheck { services, networks, secrets, configs }: &StackCheck) -> Self {
+        let mut names: BTreeSet<_> = networks.iter().map(|spec| (GrantKind::Network, spec.name.clone())).collect();
+        names.extend(secrets.iter().map(|spec| (GrantKind::Secret, spec.name.clone())));
+        names.extend(configs.iter().map(|spec| (GrantKind::Config, spec.name.clone())));
+        let stored: Vec<_> = state.stack_objects(stack).collect();
+        let specs = stored.iter().filter_map(|object| Some(&*object.as_service()?.current.spec)).chain(services);
+        Self { names, routing_objects: specs.flat_map(|spec| defined_objects(&spec.labels)).collect() }
+    }
+}
+
+pub(super) struct Checker<'a> {
+    pub(super) view: &'a View,
+    pub(super) policy: &'a StackPolicy,
+    pub(super) origin: Origin<'a>,
+    pub(super) object: String,
+    pub(super) violations: Vec<Violation>,
+}
+
+impl Checker<'_> {
+    /// Records a violation. It offers no invalid grant, and no wildcard for labels, which would allow more than the spec asks for.
+    pub(super) fn report(&mut self, risk: Risk, field: &str, message: impl AsRef<str>, grant: Option<Grant>) {
+        if matches!(self.origin, Origin::Stored(lowest) if risk < lowest) || self.violations.len() == VIOLATIONS_MAX {
+            return;
+        }
+        let message = message.as_ref().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        let grant = grant.filter(|grant| grant.kind != GrantKind::Label || !grant.value.ends_with('*'));
+        let grant = grant.and_then(|grant| normalize_grant(&grant).ok());
+        let violation = Violation { object: self.object.clone(), field: field.to_owned(), message, grant };
+        if !self.violations.contains(&violation) {
+            self.violations.push(violation);
+        }
+    }
+
+    /// Records a violation unless the stack has exactly this grant.
+    pub(super) fn require(&mut self, risk: Risk, field: &str, kind: GrantKind, value: &str) {
+        if !self.policy.grants.has(kind, value) {
+            self.report(risk, field, format!("{} is not granted", format!("{kind} {value}").trim_end()), Some(Grant::new(kind, value)));
+        }
+    }
+
+    /// Records a violation if `is_valid` is false and no grant lifts the rule.
+    pub(super) fn check_field(&mut self, field: Field, is_valid: bool) {
+        if !is_valid && !self.policy.grants.has(GrantKind::Field, field.name) {
+            let risk = if field.equals_root { Risk::Host } else { Risk::Deployment };
+            self.report(risk, field.name, field.rule, Some(Grant::new(GrantKind::Field, field.name)));
+        }
+    }
+
+    /// `labels` are those of the stored object. An object of another stack and a missing one get the same message.
+    pub(super) fn check_reference(&mut self, field: &str, kind: GrantKind, name: &str, labels: Option<&Labels>) {
+        let stack = self.policy.name.as_str();
+        let is_declared = matches!(self.origin, Origin::File(file) if file.names.contains(&(kind, name.to_owned())));
+        if !is_declared && labels.and_then(stack_of) != Some(stack) && !self.policy.grants.has(kind, name) {
+            self.report(Risk::OtherStacks, field, format!("{kind} {name} not found in stack {stack}"), Some(Grant::new(kind, name)));
+        }
+    }
+
+    pub(super) fn check_name(&mut self, name: &str) {
+        if !self.owns_name(name) {
+            let message = format!("the name must start with {}_, and not with the name of another stack", self.policy.name);
+            self.report(Risk::Deployment, "Name", message, None);
+        }
+    }
+
+    /// The name `shop_eu_data` is not one of the stack `shop` if an admin runs the stack `shop_eu`.
+    pub(super) fn owns_name(&self, name: &str) -> bool {
+        let stack = &self.policy.name;
+        let mut longer = name.match_indices('_').map(|(at, _)| at).filter(|at| (stack.len() + 1..NAME_CHARS_MAX).contains(at));
+        name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
+            && longer.all(|at| self.view.state.stack_objects(&name[..at]).next().is_none())
+    }
+
+    /// Allows only templates that insert values, because the agent or the engine expands them outside of the task's limits.
+    pub(super) fn check_go_template(&mut self, text: &str) {
+        let inserts_value = |action: &str| {
+            let is_plain = action.chars().all(|c| c.is_ascii_alphanumeric() || " ._-/\"".contains(c));
+            let start = action.trim_start_matches(['-', ' ']);
+            is_plain && action.matches('"').count().is_multiple_of(2) && (start.starts_with('.') || start.starts_with("index "))
+        };
+        let mut actions = text.split("{{").skip(1).map(|rest| rest.split_once("}}")).enumerate();
+        let is_valid = actions.all(|(index, parts)| index < TEMPLATE_ACTIONS_MAX && parts.is_some_and(|(action, _)| inserts_value(action)));
+        self.check_field(Field::TEMPLATES, is_valid);
+    }
+}

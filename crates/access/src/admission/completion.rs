@@ -1,0 +1,69 @@
+//! Adds the limits and the constraints of a stack to a template. A second completion changes nothing, so it restarts no task.
+
+use super::logging::complete_log_driver;
+use swarm_state::State;
+use swarm_types::{
+    MountType, TaskSpec,
+    access::{DefaultLimits, GrantKind, QuotaResource, StackPolicy},
+};
+
+pub(super) const NO_MANAGERS: &str = "node.role!=manager";
+const DEFAULT_NANO_CPUS: u64 = 1_000_000_000;
+const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
+/// Threads count too, and a database or a JVM has hundreds.
+const DEFAULT_PIDS: u64 = 4096;
+
+/// Returns the default that applies to every writer: an admin has set it, or a quota needs it.
+pub(crate) fn default_cpus(policy: &StackPolicy) -> Option<u64> {
+    policy.default_limits.nano_cpus.or(policy.quota.contains_key(&QuotaResource::Cpu).then_some(DEFAULT_NANO_CPUS))
+}
+
+/// See [`default_cpus`].
+pub(crate) fn default_memory(policy: &StackPolicy) -> Option<u64> {
+    policy.default_limits.memory_bytes.or(policy.quota.contains_key(&QuotaResource::Memory).then_some(DEFAULT_MEMORY_BYTES))
+}
+
+/// Adds only the limits that the stack's quota needs, and the defaults that an admin has set.
+pub fn complete_admin_limits(policy: &StackPolicy, template: &mut TaskSpec) {
+    let defaults = DefaultLimits { nano_cpus: default_cpus(policy), memory_bytes: default_memory(policy), ..policy.default_limits };
+    if defaults != DefaultLimits::default() {
+        insert_limits(template, defaults);
+    }
+}
+
+pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskSpec) {
+    complete_admin_limits(policy, template);
+    let built_in = DefaultLimits { nano_cpus: None, memory_bytes: Some(DEFAULT_MEMORY_BYTES), pids: Some(DEFAULT_PIDS) };
+    let memory_bytes = insert_limits(template, built_in);
+    let mounts = template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
+    for options in mounts.filter(|mount| mount.kind == MountType::Tmpfs).map(|mount| mount.tmpfs_options.get_or_insert_default()) {
+        if options.size_bytes == 0 {
+            options.size_bytes = memory_bytes;
+        }
+    }
+    complete_log_driver(state, &mut template.log_driver);
+    let constraints = &mut template.placement.get_or_insert_default().constraints;
+    let no_managers = (!policy.grants.has(GrantKind::Managers, "")).then_some(NO_MANAGERS);
+    for required in policy.constraints.iter().map(String::as_str).chain(no_managers) {
+        if !constraints.iter().any(|constraint| constraint == required) {
+            constraints.push(required.to_owned());
+        }
+    }
+}
+
+/// A default is never below the reservation. Returns the memory limit.
+fn insert_limits(template: &mut TaskSpec, defaults: DefaultLimits) -> i64 {
+    let resources = template.resources.get_or_insert_default();
+    let reserved = resources.reservations.clone().unwrap_or_default();
+    let limits = resources.limits.get_or_insert_default();
+    for (limit, default, reservation) in [
+        (&mut limits.nano_cpus, defaults.nano_cpus, reserved.nano_cpus),
+        (&mut limits.memory_bytes, defaults.memory_bytes, reserved.memory_bytes),
+        (&mut limits.pids, defaults.pids, 0),
+    ] {
+        if let (0, Some(default)) = (*limit, default) {
+            *limit = i64::try_from(default).unwrap_or(i64::MAX).max(reservation);
+        }
+    }
+    limits.memory_bytes
+}

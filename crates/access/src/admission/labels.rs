@@ -1,0 +1,70 @@
+//! Checks the labels that the cluster, the engine or a reverse proxy acts on.
+
+use super::checker::{Checker, Origin, Risk};
+use crate::grants::Field;
+use swarm_routing::{RouteAdmission, is_label_granted};
+use swarm_types::{
+    CERTIFICATE_LABEL, Labels, STACK_LABEL,
+    access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
+};
+
+/// No quota counts labels, and each change of a route parses them again.
+const LABEL_BYTES_MAX: usize = 64 << 10;
+/// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
+const RESERVED_PREFIXES: [&str; 7] = ["com.docker.", "io.docker.", "org.dockerproject.", "swarm.", "traefik", "caddy", "com.df."];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LabelOwner {
+    Service,
+    Container,
+    Volume,
+    Network,
+    Payload,
+}
+
+pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels: &Labels) {
+    let (field, risk) = match owner {
+        LabelOwner::Container => ("ContainerSpec.Labels", Risk::Deployment),
+        LabelOwner::Volume => ("VolumeOptions.Labels", Risk::Deployment),
+        LabelOwner::Service | LabelOwner::Network | LabelOwner::Payload => ("Labels", Risk::OtherStacks),
+    };
+    let policy = checker.policy;
+    checker.check_field(Field::LABELS, labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= LABEL_BYTES_MAX);
+    let routes = RouteAdmission {
+        policy,
+        shares_names: owner != LabelOwner::Service || checker.view.state.proxy().is_none(),
+        stack_objects: if let Origin::File(file) = checker.origin { Some(&file.routing_objects) } else { None },
+    };
+    for (name, value) in labels {
+        match (name.as_str(), owner) {
+            (STACK_LABEL, _) if *value != policy.name => {
+                checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
+            }
+            (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
+            (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
+            _ => match routes.check_label(name, value) {
+                Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),
+                None if is_reserved(name) && !is_label_granted(&policy.grants, name) => {
+                    checker.report(risk, field, format!("the label {name} is reserved"), Some(Grant::new(GrantKind::Label, name)));
+                }
+                None => {}
+            },
+        }
+    }
+}
+
+fn is_reserved(name: &str) -> bool {
+    let name = name.to_lowercase();
+    RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// A malformed value gives no rights, and the API rejects it.
+fn check_service_account(checker: &mut Checker<'_>, value: &str) {
+    let Some(account) = ServiceAccount::parse(value) else { return };
+    let free = ServiceAccount { role: UserRole::Viewer, cluster: false };
+    let mut allowed = checker.policy.grants.values(GrantKind::Api).filter_map(ServiceAccount::parse).chain([free]);
+    if !allowed.any(|allowed| allowed.role >= account.role && (allowed.cluster || !account.cluster)) {
+        let grant = Grant::new(GrantKind::Api, account.to_string());
+        checker.report(Risk::OtherStacks, "Labels", format!("{API_LABEL}={account} is not granted"), Some(grant));
+    }
+}

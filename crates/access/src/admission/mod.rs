@@ -1,0 +1,171 @@
+//! Checks the specs of clients that are no admins of the cluster. `docs/reference/admission.md` lists the rules.
+//!
+//! Each check destructures its struct without `..`, so a new field does not compile until it has a rule. `field: _` marks a free field.
+
+mod checker;
+
+mod container;
+mod labels;
+mod logging;
+mod mounts;
+mod objects;
+mod service;
+
+mod completion;
+
+pub use completion::complete_admin_limits;
+pub(crate) use completion::{default_cpus, default_memory};
+
+use crate::{Denial, PrincipalName, View, grants::is_stack_name};
+use checker::{Checker, Origin, Risk, StackFile};
+use std::sync::Arc;
+use swarm_state::Task;
+use swarm_types::{
+    Labels, NetworkCreate, PayloadSpec, STACK_LABEL, ServiceSpec, StackPolicyId,
+    access::{API_LABEL, GrantKind, Grants, ServiceAccount, StackCheck, StackPolicy, Violation, stack_of},
+};
+
+/// The rules for the objects of one stack.
+pub struct Admission<'a> {
+    view: &'a View,
+    policy: Arc<StackPolicy>,
+}
+
+impl<'a> Admission<'a> {
+    /// Returns the rules for an object with these labels, or `None` for an admin of the cluster. An update passes the `stored` labels.
+    pub fn of(view: &'a View, labels: &Labels, stored: Option<&Labels>) -> Result<Option<Self>, Denial> {
+        let principal = &view.principal;
+        if principal.is_cluster_admin() {
+            return Ok(None);
+        }
+        let reason = match (stack_of(labels), &principal.name) {
+            (stack, _) if stored.is_some_and(|stored| stack_of(stored) != stack) => {
+                format!("only an admin of the cluster may change the label {STACK_LABEL}")
+            }
+            (None, _) => {
+                let stack = principal.rights.stacks.first().map_or("STACK", String::as_str);
+                format!("{principal} may deploy only to a stack; use the label {STACK_LABEL}={stack} and a name that starts with {stack}_")
+            }
+            (Some(stack), _) if !is_deployable(stack) => STACK_NAME_RULE.to_owned(),
+            (Some(stack), _) if view.covers(labels) => return Ok(Some(Self::of_stack(view, stack))),
+            (Some(stack), PrincipalName::User(user)) => {
+                format!(
+                    "{principal} has no rights for stack {stack}; an admin grants them with `swarm user update {user} --stack-add {stack}`"
+                )
+            }
+            (Some(stack), _) => format!("{principal} has no rights for stack {stack}"),
+        };
+        Err(Denial(reason))
+    }
+
+    fn of_stack(view: &'a View, stack: &str) -> Self {
+        let without_grants = || Arc::new(StackPolicy::new(StackPolicyId::from_random([0; 16]), stack));
+        Self { view, policy: view.state.access().policy(stack).map_or_else(without_grants, Arc::clone) }
+    }
+
+    /// Adds the stack's limits and constraints to a valid spec, and checks it.
+    pub fn admit_service(&self, spec: &mut ServiceSpec) -> Result<(), Denial> {
+        self.enforce(format!("service {}", spec.name), |checker| complete_and_check(checker, spec))
+    }
+
+    /// Whether a stored spec reaches a host or another stack beyond the current grants.
+    #[must_use]
+    pub fn is_privileged(&self, spec: &ServiceSpec) -> bool {
+        !self.list(String::new(), Origin::Stored(Risk::OtherStacks), |checker| service::check_service(checker, spec)).is_empty()
+    }
+
+    pub fn admit_network(&self, spec: &NetworkCreate) -> Result<(), Denial> {
+        self.enforce(format!("network {}", spec.name), |checker| objects::check_network(checker, spec))
+    }
+
+    /// `kind` tells a secret from a config. `hosts` are the names in the certificate that a secret offers to the proxy.
+    pub fn admit_payload(&self, kind: GrantKind, spec: &PayloadSpec, hosts: &[String]) -> Result<(), Denial> {
+        self.enforce(format!("{kind} {}", spec.name), |checker| objects::check_payload(checker, spec, hosts))
+    }
+
+    fn enforce(&self, object: String, check: impl FnOnce(&mut Checker<'_>)) -> Result<(), Denial> {
+        let violations = self.list(object, Origin::Request, check);
+        violations.first().map_or(Ok(()), |first| Err(self.refuse(&format!("may not deploy {}", first.object), &violations)))
+    }
+
+    fn list(&self, object: String, origin: Origin<'_>, check: impl FnOnce(&mut Checker<'_>)) -> Vec<Violation> {
+        let mut checker = Checker { view: self.view, policy: &self.policy, origin, object, violations: Vec::new() };
+        check(&mut checker);
+        checker.violations
+    }
+
+    fn refuse(&self, summary: &str, violations: &[Violation]) -> Denial {
+        let mut lines = vec![format!("{} {summary}:", self.view.principal)];
+        lines.extend(violations.iter().map(|violation| format!("- {}: {}", violation.field, violation.message)));
+        let grants = Grants(violations.iter().filter_map(|violation| violation.grant.clone()).collect());
+        if !grants.0.is_empty() && is_stack_name(&self.policy.name) {
+            let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "a part of this" };
+            lines.push(format!("an admin grants {extent} with `{}`", grants.command(&self.policy.name)));
+        }
+        Denial(lines.join("\n"))
+    }
+}
+
+const STACK_NAME_RULE: &str = "the name of a deployer's stack has only lower-case letters, digits and dashes";
+
+/// With a `_` in its name, a stack would own a part of the names of another.
+fn is_deployable(stack: &str) -> bool {
+    is_stack_name(stack) && !stack.contains(['_', '.'])
+}
+
+fn complete_and_check(checker: &mut Checker<'_>, spec: &mut ServiceSpec) {
+    completion::complete(&checker.view.state, checker.policy, &mut spec.task_template);
+    service::check_service(checker, spec);
+}
+
+/// Lists what would keep a deployer from deploying the objects of a stack file.
+#[must_use]
+pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violation> {
+    let admission = Admission::of_stack(view, stack);
+    let file = StackFile::new(&view.state, stack, objects);
+    let origin = Origin::File(&file);
+    if !is_deployable(stack) {
+        return admission
+            .list(format!("stack {stack}"), origin, |checker| checker.report(Risk::OtherStacks, "Name", STACK_NAME_RULE, None));
+    }
+    let StackCheck { services, networks, secrets, configs } = objects;
+    let mut violations = Vec::new();
+    for spec in networks {
+        violations.extend(admission.list(format!("network {}", spec.name), origin, |checker| objects::check_network(checker, spec)));
+    }
+    for (kind, spec) in secrets.iter().map(|spec| ("secret", spec)).chain(configs.iter().map(|spec| ("config", spec))) {
+        violations.extend(admission.list(format!("{kind} {}", spec.name), origin, |checker| objects::check_payload(checker, spec, &[])));
+    }
+    for spec in services {
+        violations
+            .extend(admission.list(format!("service {}", spec.name), origin, |checker| complete_and_check(checker, &mut spec.clone())));
+    }
+    violations
+}
+
+/// Checks that the principal gains nothing beyond its rights and the stack's grants by an exec or a copy in a visible task.
+///
+/// The task's own template counts, because its service may have changed since.
+pub fn check_task_access(view: &View, task: &Task) -> Result<(), Denial> {
+    let View { state, principal } = view;
+    if principal.is_cluster_admin() {
+        return Ok(());
+    }
+    let Some((spec, labels)) = state.spec(task.spec).zip(state.task_owner_labels(task)).filter(|(_, labels)| view.covers(labels)) else {
+        return Err(Denial(format!("task {} belongs to no service of {principal}", task.id)));
+    };
+    let summary = format!("may not enter this task of service {}", spec.service_name);
+    if let Some(account) = ServiceAccount::rights(&spec.service_labels).filter(|account| !principal.rights.includes(account)) {
+        let mut reason = format!("{principal} {summary}: its service account ({API_LABEL}) has more rights");
+        if let PrincipalName::User(user) = &principal.name {
+            let role = account.role.max(principal.rights.role);
+            let scope = if account.cluster { " --cluster" } else { "" };
+            reason = format!("{reason}; an admin grants them with `swarm user update {user} --role {role}{scope}`");
+        }
+        return Err(Denial(reason));
+    }
+    let admission = Admission::of_stack(view, stack_of(labels).unwrap_or_default());
+    let origin = Origin::Stored(if principal.rights.cluster { Risk::Host } else { Risk::OtherStacks });
+    let violations = admission.list(String::new(), origin, |checker| service::check_template(checker, &spec.template));
+    if violations.is_empty() { Ok(()) } else { Err(admission.refuse(&summary, &violations)) }
+}

@@ -1,0 +1,171 @@
+//! Parses the values of grants. A policy stores them in a normal form, so most checks compare them literally.
+
+use std::{fmt, net::IpAddr, ops::RangeInclusive};
+use swarm_routing::{defined_name, parse_address, parse_host};
+use swarm_types::{
+    PortProtocol,
+    access::{Grant, GrantKind, Grants, ServiceAccount},
+    validate::{ImageReference, NAME_CHARS_MAX},
+};
+
+const VALUE_BYTES_MAX: usize = 512;
+
+/// A rule of admission that the grant `field NAME` lifts.
+#[derive(Clone, Copy)]
+pub(crate) struct Field {
+    pub(crate) name: &'static str,
+    /// Whether a deployer without the rule can become root on a host.
+    pub(crate) equals_root: bool,
+    pub(crate) rule: &'static str,
+}
+
+macro_rules! fields {
+    ($($constant:ident = $name:literal, $equals_root:literal, $rule:literal;)+) => {
+        impl Field {
+            $(pub(crate) const $constant: Self = Self { name: $name, equals_root: $equals_root, rule: $rule };)+
+            pub(crate) const ALL: &[Self] = &[$(Self::$constant),+];
+        }
+    };
+}
+
+fields! {
+    PRIVILEGES = "Privileges", true, "only NoNewPrivileges is allowed";
+    VOLUME_DRIVER = "VolumeOptions.DriverConfig", true, "a volume must have the driver local, without options";
+    PROPAGATION = "BindOptions.Propagation", true, "a mount must be private";
+    FILE_MODE = "File.Mode", true, "the mode of a secret or a config must be at most 0777";
+    TMPFS = "TmpfsOptions", false, "a tmpfs must have a size, and no options";
+    DRIVER_OPTS = "Networks.DriverOpts", false, "an attachment must have no options";
+    ENV = "Env", false, "the variables NVIDIA_* and DOCKER_RESOURCE_* select devices of the host";
+    ULIMITS = "Ulimits", false, "only nofile and nproc are allowed, up to 1048576";
+    OOM_SCORE = "OomScoreAdj", false, "the value must not be negative";
+    LOG_OPTIONS = "LogDriver.Options", false, "max-size times max-file must be at most 1g, and other options may only set the format";
+    SWAP = "SwapBytes", false, "swap must not exceed the memory limit";
+    PIDS = "Limits.Pids", false, "the limit must be at most 16384";
+    STOP_GRACE = "StopGracePeriod", false, "the period must be at most 10m";
+    RESTART_DELAY = "RestartPolicy.Delay", false, "the delay must be at least 1s";
+    HEALTHCHECK = "Healthcheck", false, "the intervals must be at least 1s";
+    TEMPLATES = "Templates", false, "a template may only insert up to 16 values, such as {{.Task.Slot}}";
+    LABELS = "Labels.Size", false, "the labels must be at most 64 KiB together";
+    IPAM = "IPAM", false, "a network must take its subnet from the cluster's pool";
+    NETWORK_OPTIONS = "Options", false, "a network may only set encrypted and the MTU";
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid grant {grant}: expected {expected}")]
+pub struct InvalidGrant {
+    grant: Grant,
+    expected: String,
+}
+
+pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
+    let value = grant.value.as_str();
+    let word = |others: &str| {
+        (!value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))).then(|| value.to_owned())
+    };
+    let field_names = || Field::ALL.iter().map(|field| field.name);
+    let (normal, expected) = match grant.kind {
+        GrantKind::Network | GrantKind::Secret | GrantKind::Config | GrantKind::Volume => (word("-_."), "a name"),
+        GrantKind::Sysctl | GrantKind::LogDriver | GrantKind::GenericResource => (word("-_./:"), "a name"),
+        GrantKind::Bind => (Bind::parse(value).map(|bind| bind.to_string()), "an absolute path without `..`, optionally followed by :ro"),
+        GrantKind::Host => (parse_host(value), "a host name or *.NAME"),
+        GrantKind::ForwardAuth => (parse_address(value).ok(), "a URL such as http://auth:9091/verify"),
+        GrantKind::Middleware => (word("-_@").map(|name| defined_name(&name).unwrap_or_else(|| name.to_ascii_lowercase())), "a name"),
+        GrantKind::Port | GrantKind::HostPort => (PortRange::parse(value).map(|range| range.to_string()), "PORT[-PORT][/udp]"),
+        GrantKind::Registry => (parse_registry(value), "HOST[:PORT][/PREFIX]"),
+        GrantKind::Image => {
+            let image = ImageReference::parse(value).ok().filter(|image| image.tag.is_none() && image.digest.is_none());
+            (image.map(|image| image.familiar()), "a repository without a tag")
+        }
+        GrantKind::Capability => (word("_").map(|name| capability_name(&name)), "a capability such as NET_ADMIN"),
+        GrantKind::Dns => (value.parse::<IpAddr>().ok().map(|address| address.to_string()), "an IP address"),
+        GrantKind::Label => (word("-_./@[]*").map(|key| key.to_ascii_lowercase()), "the key of a label, or its start and *"),
+        GrantKind::Api => {
+            (ServiceAccount::parse(value).map(|account| account.to_string()), "viewer, operator or deployer, optionally with :cluster")
+        }
+        GrantKind::Field => (field_names().find(|name| name.eq_ignore_ascii_case(value)).map(str::to_owned), "one of "),
+        GrantKind::Global | GrantKind::Managers | GrantKind::HostAccess => (value.is_empty().then(String::new), "no value"),
+    };
+    normal.filter(|value| value.len() <= VALUE_BYTES_MAX).map(|value| Grant::new(grant.kind, value)).ok_or_else(|| {
+        let choices: Vec<_> = field_names().filter(|_| grant.kind == GrantKind::Field).collect();
+        InvalidGrant { grant: grant.clone(), expected: format!("{expected}{}", choices.join(", ")) }
+    })
+}
+
+/// Whether a stack of this name can have a policy. The state compares the names of policies without case.
+pub(crate) fn is_stack_name(name: &str) -> bool {
+    let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    name.len() <= NAME_CHARS_MAX && name.starts_with(is_word) && name.chars().all(|c| is_word(c) || "-_.".contains(c))
+}
+
+pub(crate) fn capability_name(text: &str) -> String {
+    let name = text.to_ascii_uppercase();
+    name.strip_prefix("CAP_").unwrap_or(&name).to_owned()
+}
+
+fn parse_registry(text: &str) -> Option<String> {
+    let prefix = text.trim_end_matches('/');
+    let image = ImageReference::parse(&format!("{prefix}/image")).ok()?;
+    (prefix.split('/').next() == Some(&image.domain)).then(|| prefix.to_owned())
+}
+
+/// Returns the grant that a stack lacks to name this image. Docker's default registry needs none.
+#[must_use]
+pub fn missing_registry_grant(grants: &Grants, image: &ImageReference) -> Option<Grant> {
+    let repository = ImageReference { tag: None, digest: None, ..image.clone() };
+    let name = repository.to_string();
+    let covers = |prefix: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    let is_default_registry = repository.familiar() != name;
+    let is_allowed = is_default_registry || grants.values(GrantKind::Registry).any(covers) || grants.has(GrantKind::Image, &name);
+    (!is_allowed).then(|| Grant::new(GrantKind::Registry, &image.domain))
+}
+
+/// `PATH[:ro]`.
+pub(crate) struct Bind {
+    pub(crate) path: String,
+    pub(crate) is_writable: bool,
+}
+
+impl Bind {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let read_only = text.strip_suffix(":ro");
+        Some(Self { path: normalize_path(read_only.unwrap_or(text))?, is_writable: read_only.is_none() })
+    }
+}
+
+impl fmt::Display for Bind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.path, if self.is_writable { "" } else { ":ro" })
+    }
+}
+
+/// Returns `None` unless the text alone determines an absolute path.
+pub(crate) fn normalize_path(text: &str) -> Option<String> {
+    let parts: Vec<_> = text.strip_prefix('/')?.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let is_literal = !parts.contains(&"..") && !text.contains("{{") && !text.contains(|c: char| c == ':' || c.is_control());
+    is_literal.then(|| format!("/{}", parts.join("/")))
+}
+
+/// `PORT[-PORT][/PROTOCOL]`. Port zero stands for the ports whose number the cluster chooses.
+pub(crate) struct PortRange {
+    pub(crate) ports: RangeInclusive<u32>,
+    pub(crate) protocol: PortProtocol,
+}
+
+impl PortRange {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let [first, last] = [first, last].map(|port| port.parse::<u16>().ok().map(u32::from));
+        Some(Self { ports: first?..=last?, protocol: protocol.parse().ok()? }).filter(|range| !range.ports.is_empty())
+    }
+}
+
+impl fmt::Display for PortRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.ports.start())?;
+        if self.ports.start() != self.ports.end() {
+            write!(f, "-{}", self.ports.end())?;
+        }
+        if self.protocol == PortProtocol::Tcp { Ok(()) } else { write!(f, "/{}", self.protocol) }
+    }
+}

@@ -1,0 +1,125 @@
+//! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an update are free.
+
+use crate::{
+    Denial,
+    admission::{default_cpus, default_memory},
+};
+use swarm_planner::{is_up_to_date, job_size, parse_constraints};
+use swarm_state::{Object, Service, State};
+use swarm_types::{
+    FailureAction, ServiceSpec, TaskState, UpdateState,
+    access::{Amounts, QuotaResource, StackPolicy},
+};
+
+/// Has an entry for every resource.
+#[must_use]
+pub fn stack_usage(state: &State, stack: &str, policy: Option<&StackPolicy>) -> Amounts {
+    sum_usage(state, policy, state.stack_objects(stack))
+}
+
+/// Checks a new or changed object of the policy's stack. Only a resource of which it takes more can refuse it.
+///
+/// Returns whether it takes more of a limited resource. Its batch must then renew the policy, so that two such batches conflict.
+pub fn check_quota(state: &State, policy: &StackPolicy, new: &Object) -> Result<bool, Denial> {
+    if policy.quota.is_empty() {
+        return Ok(false);
+    }
+    let stack = policy.name.as_str();
+    let before = sum_usage(state, Some(policy), state.get(new.key()).into_iter().filter(|old| old.stack() == Some(stack)));
+    let mut grown = object_usage(state, Some(policy), new);
+    grown.retain(|resource, amount| policy.quota.contains_key(resource) && *amount > before[resource]);
+    if grown.is_empty() {
+        return Ok(false);
+    }
+    let others = sum_usage(state, Some(policy), state.stack_objects(stack).filter(|other| other.key() != new.key()));
+    let totals = grown.into_iter().map(|(resource, amount)| (resource, amount.saturating_add(others[&resource])));
+    let describe = |(resource, total)| {
+        let [limit, total] = [policy.quota[&resource], total].map(|amount| format_amount(resource, amount));
+        (format!("{resource} {limit}, and this change needs {total}"), format!(" --{resource} {total}"))
+    };
+    let (excesses, flags): (Vec<_>, String) = totals.filter(|(resource, total)| *total > policy.quota[resource]).map(describe).unzip();
+    if excesses.is_empty() {
+        return Ok(true);
+    }
+    let excesses = excesses.join("; it allows ");
+    Err(Denial(format!("the quota of stack {stack} allows {excesses}; an admin raises it with `swarm stack quota {stack}{flags}`")))
+}
+
+fn sum_usage(state: &State, policy: Option<&StackPolicy>, stored: impl Iterator<Item = Object>) -> Amounts {
+    let mut totals: Amounts = QuotaResource::ALL.iter().map(|resource| (*resource, 0)).collect();
+    for object in stored {
+        let fallback = object.as_service().and_then(|service| rollback_target(state, service)).map(|spec| spec_usage(state, policy, spec));
+        for (resource, amount) in object_usage(state, policy, &object) {
+            let held = fallback.as_ref().map_or(amount, |fallback| amount.max(fallback[&resource]));
+            totals.entry(resource).and_modify(|total| *total = total.saturating_add(held));
+        }
+    }
+    totals
+}
+
+/// Returns the spec to which the planner may still roll back by itself. The service holds its resources until then.
+fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+    let action = service.current.spec.update_config.as_ref()?.failure_action?;
+    let previous = service.previous.as_ref().filter(|_| action == FailureAction::Rollback)?;
+    let mut tasks = state.tasks_of_service(service.id).filter(|task| !task.replaced && task.desired_state <= TaskState::Shutdown);
+    let is_possible = match service.update.as_ref().map(|update| update.state) {
+        Some(UpdateState::Updating) => true,
+        Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => false,
+        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => tasks.any(|task| !is_up_to_date(state, task)),
+    };
+    is_possible.then_some(&previous.spec)
+}
+
+fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) -> Amounts {
+    match object {
+        Object::Service(service) => spec_usage(state, policy, &service.current.spec),
+        Object::Network(network) if !network.is_removed() => [(QuotaResource::Networks, 1)].into(),
+        Object::Secret(secret) => [(QuotaResource::SecretBytes, secret.spec.data.bytes().len() as u64)].into(),
+        Object::Config(config) => [(QuotaResource::ConfigBytes, config.spec.data.bytes().len() as u64)].into(),
+        _ => Amounts::new(),
+    }
+}
+
+/// A service that is older than the quota may lack a limit. It counts with the default that its next deployment gets.
+fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -> Amounts {
+    let tasks = count_tasks(state, spec);
+    let resources = spec.task_template.resources.clone().unwrap_or_default();
+    let limits = resources.limits.unwrap_or_default();
+    let reserved = resources.reservations.unwrap_or_default();
+    let total = |limit: i64, reservation: i64, default: Option<u64>| {
+        let limit = if limit == 0 { default.unwrap_or_default() } else { limit.unsigned_abs() };
+        limit.max(reservation.unsigned_abs()).saturating_mul(tasks)
+    };
+    Amounts::from([
+        (QuotaResource::Replicas, tasks),
+        (QuotaResource::Cpu, total(limits.nano_cpus, reserved.nano_cpus, policy.and_then(default_cpus))),
+        (QuotaResource::Memory, total(limits.memory_bytes, reserved.memory_bytes, policy.and_then(default_memory))),
+        (QuotaResource::Ports, spec.endpoint_spec.as_ref().map_or(0, |endpoint| endpoint.ports.len() as u64)),
+    ])
+}
+
+/// Returns the number of tasks that run at once. A global service counts every node that satisfies its constraints.
+fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
+    if let Some(replicated) = &spec.mode.replicated {
+        replicated.replicas.unwrap_or(1)
+    } else if let Some((concurrent, total)) = spec.mode.replicated_job.as_ref().map(job_size) {
+        if concurrent == 0 { total } else { concurrent.min(total) }
+    } else {
+        let constraints = spec.task_template.placement.as_ref().and_then(|placement| parse_constraints(&placement.constraints).ok());
+        state.nodes().filter(|node| constraints.iter().flatten().all(|constraint| constraint.matches(node))).count() as u64
+    }
+}
+
+/// Writes an amount exactly, as `swarm stack quota` reads it.
+pub(crate) fn format_amount(resource: QuotaResource, amount: u64) -> String {
+    match resource {
+        QuotaResource::Replicas | QuotaResource::Ports | QuotaResource::Networks => amount.to_string(),
+        QuotaResource::Cpu => {
+            format!("{}.{:09}", amount / 1_000_000_000, amount % 1_000_000_000).trim_end_matches('0').trim_end_matches('.').to_owned()
+        }
+        QuotaResource::Memory | QuotaResource::SecretBytes | QuotaResource::ConfigBytes => {
+            let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| amount > 0 && amount.trailing_zeros() >= *bits);
+            unit.map_or_else(|| amount.to_string(), |(bits, unit)| format!("{}{unit}", amount >> bits))
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Handles the endpoints for the grants and the quotas of stacks.
+
+use crate::api::{
+    ApiError, Context,
+    admission::service_spec,
+    commit::{WritePlan, commit, require_cluster},
+    request::ApiRequest,
+    resolve::ResolveError,
+    stack_policy,
+    status::{ApiResult, empty, json},
+};
+use http::StatusCode;
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_access::{PolicyError, View, check_stack, describe_update, stack_usage, update_policy};
+use swarm_state::{Change, Guard, Object, State, Table};
+use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate, StackStatus, stack_of};
+
+pub(crate) fn list(_: &Context, _: &ApiRequest, View { state, principal }: &View) -> ApiResult {
+    require_cluster(state)?;
+    let mut names: BTreeSet<&str> = principal.rights.stacks.iter().map(String::as_str).collect();
+    if principal.rights.cluster {
+        names.extend(state.access().policies().map(|policy| policy.name.as_str()));
+        names.extend(state.services().filter_map(|service| stack_of(&service.current.spec.labels)));
+    }
+    let stacks = names.into_iter().map(|name| describe_stack(state, name));
+    json(StatusCode::OK, &stacks.filter(|stack| stack.services > 0 || stack.policy.is_some()).collect::<Vec<_>>())
+}
+
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let stack = describe_stack(&view.state, visible_stack(view, request)?);
+    if stack.services == 0 && stack.policy.is_none() && stack.usage.values().all(|used| *used == 0) {
+        return Err(not_found("stack", request));
+    }
+    json(StatusCode::OK, &stack)
+}
+
+pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let stack = visible_stack(view, request)?;
+    let mut objects: StackCheck = request.json()?;
+    if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > CHECKED_OBJECTS_MAX {
+        return Err(ApiError::TooMany { items: "objects in a check", limit: CHECKED_OBJECTS_MAX });
+    }
+    objects.services = objects.services.into_iter().map(service_spec::complete).collect();
+    json(StatusCode::OK, &check_stack(view, stack, &objects))
+}
+
+/// Bounds the time of a check and the size of its response.
+const CHECKED_OBJECTS_MAX: usize = 2000;
+
+pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let update: StackPolicyUpdate = request.json()?;
+    let plan_write = |View { state, .. }: &View| {
+        let mut policy = stack_policy::stored_or_new(state, &request.target);
+        let warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
+        let adds_bind = update.grant.values(GrantKind::Bind).next().is_some();
+        let guards = Vec::from_iter(adds_bind.then(|| Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))));
+        let changes = vec![Change::update(Object::StackPolicy(policy))];
+        Ok(WritePlan { guards, detail: describe_update(&update), ..WritePlan::new(changes, warnings) })
+    };
+    let warnings = commit(context, request, plan_write).await?;
+    json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
+}
+
+pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |View { state, .. }: &View| {
+        let stack = &request.target;
+        let policy = state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
+        if let Some(user) = state.access().users().find(|user| user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack))
+        {
+            return Err(PolicyError::HasDeployer { stack: stack.clone(), user: user.api.name.clone() }.into());
+        }
+        let guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
+        Ok(WritePlan { guards, ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ()) })
+    };
+    commit(context, request, plan_write).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+fn describe_stack(state: &State, name: &str) -> StackStatus {
+    let policy = state.access().policy(name).map(|policy| &**policy);
+    let services = state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
+    StackStatus { name: name.to_owned(), services, usage: stack_usage(state, name, policy), policy: policy.cloned() }
+}
+
+fn visible_stack<'a>(view: &View, request: &'a ApiRequest) -> ApiResult<&'a str> {
+    require_cluster(&view.state)?;
+    if view.principal.rights.covers(Some(&request.target)) { Ok(&request.target) } else { Err(not_found("stack", request)) }
+}
+
+fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
+    ResolveError::NotFound { kind, input: request.target.clone() }.into()
+}

@@ -1,0 +1,59 @@
+//! Ties a write to the policy of its stack: it checks the quota, and restricts the stack of a deployer.
+
+use crate::store::Store;
+use std::sync::Arc;
+use swarm_access::{Denial, View, check_quota};
+use swarm_state::{Change, Guard, Key, Object, State};
+use swarm_types::{
+    Labels, StackPolicyId,
+    access::{StackPolicy, stack_of},
+};
+use tokio::sync::Mutex;
+
+/// Returns the stored policy, or one without effect. [`Change::update`] stores both.
+pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
+    let new = || Arc::new(StackPolicy::new(StackPolicyId::from_random(rand::random()), stack));
+    state.access().policy(stack).map_or_else(new, Arc::clone)
+}
+
+/// Appends the policy to `changes` if the write restricts the stack or takes from its quota. Otherwise returns a guard for the policy.
+pub(super) fn enforce(state: &State, changes: &mut Vec<Change>, restricts: bool) -> Result<Option<Guard>, Denial> {
+    // A request stores at most one object of a stack. A removal needs no policy.
+    let written = changes.iter().find_map(|change| match change {
+        Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
+        Change::Put { object, .. } => Some((object, object.stack()?)),
+        Change::Delete { .. } => None,
+    });
+    let Some((object, stack)) = written.filter(|(_, stack)| restricts || state.access().policy(stack).is_some()) else { return Ok(None) };
+    let mut policy = stored_or_new(state, stack);
+    let takes_quota = check_quota(state, &policy, object)?;
+    if restricts && !policy.restricted {
+        Arc::make_mut(&mut policy).restricted = true;
+    } else if !takes_quota {
+        return Ok(Some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
+    }
+    changes.push(Change::update(Object::StackPolicy(policy)));
+    Ok(None)
+}
+
+/// Warns if the write of an object with these labels will restrict a stack that has services.
+pub(super) fn restriction_warning(View { state, principal }: &View, labels: &Labels) -> Option<String> {
+    let stack = stack_of(labels).filter(|_| !principal.is_cluster_admin() && state.access().restriction(labels).is_none())?;
+    state.stack_objects(stack).any(|object| object.as_service().is_some()).then(|| {
+        format!(
+            "stack {stack} is now restricted, also its running services; `swarm stack check -c FILE {stack}` lists the grants they need"
+        )
+    })
+}
+
+/// Queues the writes that would conflict on one policy. The locks only save attempts: the version of the policy decides.
+#[derive(Default)]
+pub(super) struct PolicyLocks([Mutex<()>; 32]);
+
+impl PolicyLocks {
+    /// Returns the lock of the first stored policy among `keys`. Several policies share each lock.
+    pub(super) fn find(&self, store: &Store, mut keys: impl Iterator<Item = Key>) -> Option<&Mutex<()>> {
+        let id = keys.find_map(|key| if let Key::StackPolicy(id) = key { store.state().version(key).map(|_| id) } else { None })?;
+        Some(&self.0[id.as_str().bytes().map(usize::from).sum::<usize>() % self.0.len()])
+    }
+}
