@@ -154,7 +154,7 @@ pub enum ApiError {
     #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error("the request has more than {limit} {items}")]
-    TooMany { items: &'static str, limit: usize },
+    TooManyItems { items: &'static str, limit: usize },
     #[error(transparent)]
     Unavailable(Box<FeatureUnavailable>),
     /// A template in the container spec cannot be expanded.
@@ -303,7 +303,7 @@ impl ApiError {
             | Self::Malformed(_)
             | Self::AccountWithoutStack
             | Self::Policy(_)
-            | Self::TooMany { .. }
+            | Self::TooManyItems { .. }
             | Self::InvalidNodeField { .. }
             | Self::PayloadVersion(_)
             | Self::NoPreviousAuth

@@ -18,7 +18,7 @@ pub(super) fn check_count(subject: Subject, spec: &ServiceSpec) -> ApiResult<()>
     let options =
         volumes.flat_map(|volume| volume.labels.values().chain(volume.driver_config.iter().flat_map(|driver| driver.options.values())));
     if container.env.iter().chain(paths).chain(options).filter(|text| text.contains("{{")).count() > TEMPLATES_MAX {
-        return Err(ApiError::TooMany { items: "values with a template", limit: TEMPLATES_MAX });
+        return Err(ApiError::TooManyItems { items: "values with a template", limit: TEMPLATES_MAX });
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult
     let stack = visible_stack(view, request)?;
     let mut objects: StackCheck = request.json()?;
     if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > CHECKED_OBJECTS_MAX {
-        return Err(ApiError::TooMany { items: "objects in a check", limit: CHECKED_OBJECTS_MAX });
+        return Err(ApiError::TooManyItems { items: "objects in a check", limit: CHECKED_OBJECTS_MAX });
     }
     objects.services = objects.services.into_iter().map(service_spec::complete).collect();
     json(StatusCode::OK, &check_stack(view, stack, &objects))
