@@ -1,16 +1,17 @@
 //! State that all commands share: the API client and the user's configuration.
 
-use crate::command_line::values;
+use crate::command_line::{csv, values};
 use crate::error::{CliError, CliResult};
-use crate::output::{print_line, warn};
+use crate::output::{print_line, unless_stdout_closed, warn};
 use crate::suggestion::did_you_mean;
 use crate::wording::reword_error;
+use futures_util::StreamExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use swarm_client::{
-    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment, RequestBuilder, config_dir, context_name,
-    resolve,
+    ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment, RequestBuilder, Transport, config_dir,
+    context_name, resolve,
 };
 use swarm_engine_api::decode_response;
 use swarm_types::{Node, RegistryAuth, SwarmInfo};
@@ -81,11 +82,34 @@ impl Cli {
         let endpoint = resolve(&flags, &environment, &config, &dir).map_err(|e| CliError::new(e.to_string()))?;
         let version =
             environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| CliError::new(e.to_string()))?;
-        let headers = config.http_headers.clone().into_iter().collect();
-        let client = Client::with_options(endpoint, ClientOptions { version, headers });
+        let mut headers = config.http_headers.clone();
+        if let Some(text) = environment.get("DOCKER_CUSTOM_HEADERS") {
+            let custom = parse_custom_headers(text, &endpoint.transport).map_err(|error| error.context("DOCKER_CUSTOM_HEADERS"))?;
+            headers.retain(|name, _| !custom.iter().any(|(other, _)| name.eq_ignore_ascii_case(other)));
+            headers.extend(custom);
+        }
+        let client = Client::with_options(endpoint, ClientOptions { version, headers: headers.into_iter().collect() });
         let context = context_name(&flags, &environment, &config).to_owned();
         Ok(Self { api: Api { client, version_pinned: version.is_some() }, context, config })
     }
+}
+
+/// Only a verified TLS server gets a token. An error never repeats the text.
+fn parse_custom_headers(text: &str, transport: &Transport) -> CliResult<Vec<(String, String)>> {
+    let mut headers = Vec::new();
+    for field in csv::fields(text)? {
+        let (name, value) = field.split_once('=').ok_or("expected NAME=VALUE, as in \"Authorization=Bearer TOKEN\"")?;
+        let name = name.trim();
+        if name.eq_ignore_ascii_case("authorization") {
+            match transport {
+                Transport::Tcp { tls: Some(tls), .. } if !tls.skip_verify => {}
+                Transport::Tcp { .. } => return Err("a token needs verified TLS; use a context with the CA, or --tlsverify".into()),
+                Transport::Unix { .. } | Transport::Ssh(_) => continue,
+            }
+        }
+        headers.push((name.to_owned(), value.to_owned()));
+    }
+    Ok(headers)
 }
 
 /// Sends requests to the daemon. Errors carry the daemon's message.
@@ -114,11 +138,33 @@ impl Api {
         Ok(self.client.get(path).send().await?.stream())
     }
 
+    /// Passes each line of a stream to `print`, until the stream ends or the reader closes standard output.
+    pub(crate) async fn for_each_line(&self, path: &str, print: impl Fn(&str) -> CliResult) -> CliResult {
+        let mut stream = self.get_stream(path).await?;
+        let mut buffer = Vec::new();
+        while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
+            buffer.extend_from_slice(&chunk?);
+            let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+            String::from_utf8_lossy(&buffer[..end]).lines().map(str::trim).filter(|line| !line.is_empty()).try_for_each(&print)?;
+            buffer.drain(..end);
+        }
+        Ok(())
+    }
+
     /// Like [`Api::get_text`], but returns `None` on 404.
     pub(crate) async fn find_text(&self, path: &str) -> CliResult<Option<String>> {
         match self.client.get(path).send().await {
             Ok(response) => Ok(Some(response.text().await?)),
             Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Like [`Api::find_text`], but also returns `None` on 403.
+    pub(crate) async fn find_permitted_text(&self, path: &str) -> CliResult<Option<String>> {
+        match self.client.get(path).send().await {
+            Ok(response) => Ok(Some(response.text().await?)),
+            Err(error) if error.status().is_some_and(|status| matches!(status.as_u16(), 403 | 404)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -144,6 +190,14 @@ impl Api {
         let request = authorized(self.client.post(path), auth).json(body);
         let request = if self.version_pinned { request } else { request.unversioned() };
         Ok(request.fetch().await?)
+    }
+
+    /// Posts JSON and prints the warnings of the response.
+    pub(crate) async fn post_and_warn(&self, path: &str, body: &impl Serialize) -> CliResult {
+        let response: serde_json::Value = self.post(path, body).await?;
+        let warnings = response["Warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+        warnings.for_each(|warning| warn(&format!("WARNING: {warning}")));
+        Ok(())
     }
 
     /// Posts an optional JSON body and discards the response body.
@@ -240,7 +294,7 @@ pub(crate) struct SwarmSection {
     pub(crate) swarm: SwarmInfo,
 }
 
-fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
+pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
     decode_response(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
 }
 

@@ -8,7 +8,7 @@ pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
 pub(crate) const ERROR: Style = AnsiColor::Red.on_default();
 
 /// Other columns get no color, even if a name in them equals a state.
-const STATE_HEADINGS: [&str; 6] = ["STATUS", "AVAILABILITY", "MANAGER STATUS", "TLS STATUS", "CURRENT STATE", "REPLICAS"];
+const STATE_HEADINGS: [&str; 7] = ["STATUS", "AVAILABILITY", "MANAGER STATUS", "TLS STATUS", "CURRENT STATE", "REPLICAS", "VERDICT"];
 /// Columns are at least this far apart.
 const COLUMN_GAP: &str = "   ";
 
@@ -33,8 +33,8 @@ pub(crate) fn state_style(text: &str) -> Style {
         None if state == "ready" && text.trim_end().len() > state.len() => WARNING,
         None => match state.as_str() {
             "ready" | "active" | "leader" | "reachable" | "running" | "healthy" | "complete" | "ok" => GOOD,
-            "down" | "unreachable" | "failed" | "rejected" | "orphaned" | "wrong" => ERROR,
-            "shutdown" | "remove" | "no" => Style::new(),
+            "down" | "unreachable" | "failed" | "rejected" | "orphaned" | "wrong" | "denied" => ERROR,
+            "shutdown" | "remove" | "no" | "allowed" => Style::new(),
             _ => WARNING,
         },
     }

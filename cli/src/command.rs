@@ -1,5 +1,6 @@
 //! Defines the command tree and dispatches a command line to its command.
 
+use crate::audit::{self, AuditArgs};
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation, PositionalArgs};
@@ -15,6 +16,7 @@ use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
 use crate::system::{self, EventsArgs, FormatArgs, SystemCommand};
+use crate::user::{self, UserCommand};
 use crate::volume::{self, VolumeCommand};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
@@ -57,6 +59,12 @@ enum RootCommand {
     /// Show the routes of the reverse proxy
     #[command(subcommand, override_usage = "COMMAND")]
     Route(RouteCommand),
+    /// Manage the users of the API port
+    #[command(subcommand, override_usage = "COMMAND")]
+    User(UserCommand),
+    /// Show the log of writes, execs, logins and refusals
+    #[command(override_usage = "[OPTIONS]", after_help = audit::EXAMPLES)]
+    Audit(AuditArgs),
     /// Manage the volumes of this host
     #[command(subcommand, override_usage = "COMMAND")]
     Volume(VolumeCommand),
@@ -184,6 +192,8 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
             RootCommand::Route(command) => route::run(command, invocation, &cli).await,
+            RootCommand::User(command) => user::run(command, invocation, &cli).await,
+            RootCommand::Audit(args) => audit::run(&args, invocation, &cli).await,
             RootCommand::Volume(command) => volume::run(command, invocation, &cli).await,
             RootCommand::Inspect(args) => inspect_any::inspect(&args, invocation, &cli).await,
             RootCommand::System(command) => system::run(command, invocation, &cli).await,

@@ -73,7 +73,10 @@ async fn find_object(
             "container" | "image" | "plugin" => "/json",
             _ => "",
         };
-        if let Some(json) = cli.api.find_text(&format!("/{object_type}s/{}{suffix}", escape(name))).await? {
+        let path = format!("/{object_type}s/{}{suffix}", escape(name));
+        // The API port refuses some types.
+        let json = if args.object_type.is_some() { cli.api.find_text(&path).await? } else { cli.api.find_permitted_text(&path).await? };
+        if let Some(json) = json {
             return Ok((*kind, json));
         }
     }

@@ -3,6 +3,7 @@
 //! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
 //! runs, so its version may differ from the daemon's.
 
+mod audit;
 mod backup;
 mod cli;
 mod color;
@@ -27,6 +28,7 @@ mod suggestion;
 mod swarm_cmd;
 mod system;
 mod times;
+mod user;
 mod volume;
 mod wording;
 

@@ -1,4 +1,4 @@
-//! Parses the values of `--since` and `--until`.
+//! Parses the values of `--since` and `--until`, and formats times.
 
 use crate::error::{CliError, CliResult};
 use swarm_template::duration;
@@ -7,6 +7,12 @@ use swarm_types::Timestamp;
 /// Converts the value of `flag` to seconds since the Unix epoch, which the API expects.
 pub(crate) fn unix_seconds(flag: &str, text: &str, now: Timestamp) -> CliResult<String> {
     time(text, now).map_err(|error| CliError::new(format!("invalid value for {flag:?}: {error}")))
+}
+
+/// Formats a time as RFC 3339 in UTC, without a fraction.
+pub(crate) fn to_seconds_text(time: Timestamp) -> String {
+    let text = time.to_string();
+    text.split_once('.').map_or_else(|| text.clone(), |(seconds, _)| format!("{seconds}Z"))
 }
 
 /// Accepts a Unix timestamp, a duration before `now`, or a date with optional time. A date without a zone is local time.

@@ -28,6 +28,9 @@ pub(crate) fn render(path: &str, command: &Command, width: usize) -> String {
             let _ = write!(text, ", {group} {alias}");
         }
     }
+    if let Some(examples) = command.get_after_help() {
+        let _ = write!(text, "\n\nExamples:\n  {}", examples.to_string().replace('\n', "\n  "));
+    }
     let flags = flags(command, width.saturating_sub(1));
     if path.contains(' ') && !flags.is_empty() {
         let _ = write!(text, "\n\nOptions:\n{flags}");

@@ -1,5 +1,6 @@
 //! Adapts clap to the conventions of the docker CLI: where flags end, how errors are worded, and how help is laid out.
 
+pub(crate) mod csv;
 mod help;
 mod locate;
 mod usage;

@@ -1,5 +1,6 @@
 //! Output of the `inspect` commands: the daemon's JSON or a rendered template.
 
+use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use swarm_template::{MissingKey, ObjectKind, Template, client_functions, json};
@@ -35,6 +36,32 @@ impl InspectFormat {
                 .map_err(|e| CliError::template(format!("template parsing error: {e}"))),
         }
     }
+}
+
+/// Runs `inspect` for a kind of object that Docker lacks. The text of `pretty` has no final line end.
+pub(crate) async fn print_objects<T: serde::de::DeserializeOwned>(
+    flags: &InspectFlags,
+    paths: impl Iterator<Item = String>,
+    pretty: fn(&T) -> String,
+    cli: &Cli,
+) -> CliResult {
+    let form = match (flags.format.as_deref().unwrap_or_default(), flags.pretty.unwrap_or_default()) {
+        ("", true) => InspectFormat::Pretty,
+        (_, true) => return Err("--format is incompatible with human friendly format".into()),
+        (format, false) => InspectFormat::parse(format)?,
+    };
+    if matches!(form, InspectFormat::Pretty) {
+        let mut texts = Vec::new();
+        for path in paths {
+            texts.push(pretty(&cli.api.get(&path).await?) + "\n");
+        }
+        return print(&texts.join("\n"));
+    }
+    let mut output = InspectOutput::new(form);
+    for path in paths {
+        output.add(None, cli.api.get_text(&path).await);
+    }
+    output.finish()
 }
 
 /// Renders an object with its Go types, and falls back to the raw JSON if that fails.

@@ -4,6 +4,7 @@
 //! the tag itself.
 
 use crate::cli::Cli;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 use swarm_types::distribution::{Distribution, unpinned_warning};
 use swarm_types::validate::ImageReference;
@@ -23,12 +24,7 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&Regist
     if !resolve {
         return None;
     }
-    // A valid image reference needs no escaping in a path.
-    let path = format!("/distribution/{}/json", container.image);
-    let has_registry = container.image.starts_with(&format!("{}/", image.domain));
-    let time_limit = if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
-    let result = tokio::time::timeout(time_limit, cli.api.get_with_auth::<Distribution>(&path, auth)).await;
-    let Ok(Ok(distribution)) = result else {
+    let Some(distribution) = query_distribution::<Distribution>(&image, auth, cli).await else {
         return Some(unpinned_warning(&container.image));
     };
     let platforms = distribution.platforms();
@@ -38,4 +34,14 @@ pub(crate) async fn pin(task: &mut TaskSpec, resolve: bool, auth: Option<&Regist
         task.placement.get_or_insert_with(Placement::default).platforms = platforms;
     }
     None
+}
+
+/// Returns `None` after an error or a timeout.
+pub(crate) async fn query_distribution<T: DeserializeOwned>(image: &ImageReference, auth: Option<&RegistryAuth>, cli: &Cli) -> Option<T> {
+    let name = image.familiar();
+    // A valid image reference needs no escaping in a path.
+    let path = format!("/distribution/{name}/json");
+    let has_registry = name.starts_with(&format!("{}/", image.domain));
+    let time_limit = if has_registry || image.digest.is_some() { REGISTRY_TIMEOUT } else { CLUSTER_TIMEOUT };
+    tokio::time::timeout(time_limit, cli.api.get_with_auth(&path, auth)).await.ok()?.ok()
 }

@@ -19,6 +19,7 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     let mut out = LineWriter(String::new());
     out.line(&format!("ID:\t\t{}", service.id));
     out.line(&format!("Name:\t\t{}", spec.name));
+    out.non_empty("Updated By:\t", &service.updated_by);
     out.pairs("Labels:", " ", "=", &spec.labels);
     mode(&mut out, service);
     if let Some(status) = &service.update_status {

@@ -1,6 +1,6 @@
 //! `stack deploy`: creates and updates the objects of a stack.
 
-use super::{DeployArgs, files, with_stack_filter};
+use super::{DeployArgs, check, with_stack_filter};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
@@ -35,9 +35,7 @@ pub(super) fn resolve_mode(text: &str) -> Result<ResolveImage, String> {
 
 /// Creates missing objects and updates existing ones. After an error, the objects created so far remain.
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
-    let project = args.files.load(true)?;
-    let stack = project.stack(name, &files::load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
-    stack.warnings.iter().for_each(|warning| warn(warning));
+    let stack = args.files.load_stack(name)?;
     if args.detach.is_none() {
         warn(
             "Since --detach=false was not specified, tasks will be created in the background.\n\
@@ -49,6 +47,10 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         return Err(
             "this node is not a swarm manager. Use \"swarm init\" or \"swarm join\" to connect this node to swarm and try again".into()
         );
+    }
+    // A manager that counts the nodes hides the cluster's settings only from the clients that admission applies to.
+    if info.nodes > 0 && info.cluster.is_none() {
+        check::require_admission(&stack, name, cli).await?;
     }
     let deployed = deployed_services(name, cli).await?;
     if args.prune.unwrap_or_default() {

@@ -1,10 +1,11 @@
 //! Loads the compose files that the command line names.
 
 use crate::error::{CliError, CliResult};
+use crate::output::warn;
 use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use swarm_compose::{LoadOptions, Project, Source, decode_text, load};
+use swarm_compose::{LoadOptions, Project, Source, Stack, decode_text, load};
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -32,6 +33,13 @@ impl FileFlags {
         let profiles = self.profiles();
         let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
         load(&sources, &load_options).map_err(|error| CliError::new(error.to_string()))
+    }
+
+    /// Returns the objects of the stack, and prints the warnings of the files.
+    pub(super) fn load_stack(&self, name: &str) -> CliResult<Stack> {
+        let stack = self.load(true)?.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
+        stack.warnings.iter().for_each(|warning| warn(warning));
+        Ok(stack)
     }
 
     fn profiles(&self) -> Vec<String> {

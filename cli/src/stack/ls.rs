@@ -1,29 +1,48 @@
-//! `stack ls`: counts services by their stack namespace label.
+//! `stack ls`: prints Docker's table, with one more column once a stack has a quota.
 
-use crate::cli::Cli;
+use super::pretty::format_usage;
+use crate::cli::{Cli, decode};
 use crate::error::CliResult;
 use crate::query::Filters;
 use crate::render::list::{choose_format, print_rows};
 use std::collections::BTreeMap;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_template::{Formats, Header, Row, natural};
-use swarm_types::Service;
+use swarm_types::{Service, access::StackStatus};
 
 const FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}", raw: None, raw_quiet: None, quiet: "{{.Name}}" };
+const QUOTA_FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}\t{{.Quota}}", ..FORMATS };
 
-pub(super) async fn ls(format: Option<&str>, cli: &Cli) -> CliResult {
+pub(super) async fn ls(format: Option<&str>, all: bool, cli: &Cli) -> CliResult {
+    let mut stacks: Vec<StackStatus> = match cli.api.find_permitted_text("/swarm/stacks").await? {
+        Some(json) => decode(json.as_bytes())?,
+        None => count_services(cli).await?,
+    };
+    stacks.retain(|stack| all || stack.services > 0);
+    stacks.sort_by(|one, other| natural::compare(&one.name, &other.name));
+    let format = choose_format(format, "", false);
+    let shows_quota = format.contains(".Quota") || stacks.iter().any(|stack| !format_quota(stack).is_empty());
+    let header = Header::new([("Name", "NAME"), ("Services", "SERVICES"), ("Quota", "QUOTA")]);
+    let rows = stacks.iter().map(|stack| {
+        let row = Row::new("formatter.stackContext").column("Name", stack.name.as_str()).column("Services", stack.services.to_string());
+        if shows_quota { row.column("Quota", format_quota(stack)) } else { row }
+    });
+    print_rows(if shows_quota { &QUOTA_FORMATS } else { &FORMATS }, format, false, &header, rows)
+}
+
+/// dockerd knows a stack only as a label of services.
+async fn count_services(cli: &Cli) -> CliResult<Vec<StackStatus>> {
     let mut filters = Filters::default();
     filters.add("label", NAMESPACE_LABEL);
     let services: Vec<Service> = cli.api.get(&filters.url("/services", &[])).await?;
-    let mut stacks: BTreeMap<&str, usize> = BTreeMap::new();
-    for name in services.iter().filter_map(|service| service.spec.labels.get(NAMESPACE_LABEL)) {
-        *stacks.entry(name).or_default() += 1;
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    for name in services.into_iter().filter_map(|mut service| service.spec.labels.remove(NAMESPACE_LABEL)) {
+        *counts.entry(name).or_default() += 1;
     }
-    let mut stacks: Vec<(&str, usize)> = stacks.into_iter().collect();
-    stacks.sort_by(|one, other| natural::compare(one.0, other.0));
-    let header = Header::new([("Name", "NAME"), ("Services", "SERVICES")]);
-    let rows = stacks
-        .into_iter()
-        .map(|(name, count)| Row::new("formatter.stackContext").column("Name", name).column("Services", count.to_string()));
-    print_rows(&FORMATS, choose_format(format, "", false), false, &header, rows)
+    Ok(counts.into_iter().map(|(name, services)| StackStatus { name, services, usage: BTreeMap::new(), policy: None }).collect())
+}
+
+fn format_quota(stack: &StackStatus) -> String {
+    let limited = stack.policy.iter().flat_map(|policy| policy.quota.keys());
+    limited.map(|resource| format!("{resource} {}", format_usage(stack, *resource))).collect::<Vec<_>>().join(", ")
 }

@@ -1,20 +1,32 @@
 //! The `stack` commands. A stack is the set of services, networks, secrets and configs that share a namespace label.
 
+mod check;
 mod deploy;
 mod files;
+mod grant;
 mod ls;
+mod pretty;
+mod quota;
 mod rm;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
-use crate::output::{print, warn};
-use crate::query::Filters;
+use crate::output::{print, print_line, warn};
+use crate::query::{Filters, escape};
+use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::task_table::{TaskFlags, print_tasks};
 use crate::service;
 use files::FileFlags;
+use grant::GrantArgs;
+use quota::QuotaArgs;
 use swarm_compose::{LoadOptions, NAMESPACE_LABEL};
-use swarm_types::Task;
+use swarm_types::{Task, access::StackPolicyUpdate};
+
+const GRANT_EXAMPLES: &str = "swarm stack grant shop --network edge --host shop.example.com
+swarm stack grant shop --bind /srv/shop:ro --port 8080-8089";
+const QUOTA_EXAMPLES: &str = "swarm stack quota shop --replicas 20 --memory 8G --default-memory 256M
+swarm stack quota shop --replicas unlimited";
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum StackCommand {
@@ -36,6 +48,40 @@ pub(crate) enum StackCommand {
     /// List the services in the stack
     #[command(override_usage = "[OPTIONS] STACK")]
     Services(ServicesArgs),
+    /// Show the grants that a deployer lacks for a Compose file
+    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack check -c shop.yml shop")]
+    Check(CheckArgs),
+    /// Allow the deployers of a stack what admission refuses
+    #[command(override_usage = "[OPTIONS] STACK", after_help = GRANT_EXAMPLES)]
+    Grant(GrantArgs),
+    /// Remove grants of a stack
+    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack revoke shop --network edge")]
+    Revoke(GrantArgs),
+    /// Limit the resources of a stack
+    #[command(override_usage = "[OPTIONS] STACK", after_help = QUOTA_EXAMPLES)]
+    Quota(QuotaArgs),
+    /// Display the grants, quota and use of one or more stacks
+    #[command(override_usage = "[OPTIONS] STACK [STACK...]")]
+    Inspect(InspectArgs),
+    /// Remove the grants, quota and isolation of one or more stacks
+    #[command(override_usage = "STACK [STACK...]")]
+    Reset(PositionalArgs),
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    files: FileFlags,
+    #[arg(hide = true)]
+    stacks: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct InspectArgs {
+    #[command(flatten)]
+    flags: InspectFlags,
+    #[arg(hide = true)]
+    stacks: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -74,6 +120,9 @@ pub(crate) struct DeployArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
+    /// Also show the stacks that have grants or a quota, but no service
+    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    all: Option<bool>,
     #[arg(long, value_name = "string", help = crate::render::list::FORMAT_HELP)]
     format: Option<String>,
     #[arg(hide = true)]
@@ -123,7 +172,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         }
         StackCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            ls::ls(args.format.as_deref(), cli).await
+            ls::ls(args.format.as_deref(), args.all.unwrap_or_default(), cli).await
         }
         StackCommand::Ps(args) => {
             let stack = check_name(invocation.one_arg(&args.stacks)?)?;
@@ -138,7 +187,39 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             let stack = check_name(invocation.one_arg(&args.stacks)?)?;
             services(&args.list, stack, cli).await
         }
+        StackCommand::Check(args) => {
+            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            check::check(&args.files.load_stack(stack)?, stack, cli).await
+        }
+        StackCommand::Grant(args) => {
+            update_policy(&args.stacks, StackPolicyUpdate { grant: args.flags.0, ..Default::default() }, invocation, cli).await
+        }
+        StackCommand::Revoke(args) => {
+            update_policy(&args.stacks, StackPolicyUpdate { revoke: args.flags.0, ..Default::default() }, invocation, cli).await
+        }
+        StackCommand::Quota(args) => update_policy(&args.stacks, args.to_update(), invocation, cli).await,
+        StackCommand::Inspect(args) => {
+            invocation.at_least_one_arg(&args.stacks)?;
+            print_objects(&args.flags, args.stacks.iter().map(|stack| stack_path(stack)), pretty::pretty, cli).await
+        }
+        StackCommand::Reset(PositionalArgs { args }) => {
+            invocation.at_least_one_arg(&args)?;
+            cli.api.delete_each(&args, stack_path).await
+        }
     }
+}
+
+fn stack_path(stack: &str) -> String {
+    format!("/swarm/stacks/{}", escape(stack))
+}
+
+async fn update_policy(args: &[String], update: StackPolicyUpdate, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let stack = check_name(invocation.one_arg(args)?)?;
+    if !invocation.has_flags {
+        return Err(invocation.flag_error(&format!("specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values")));
+    }
+    cli.api.post_and_warn(&format!("{}/update", stack_path(stack)), &update).await?;
+    print_line(stack)
 }
 
 /// Rejects a name that consists only of quotes and whitespace.

@@ -41,6 +41,18 @@ pub(crate) struct SpecFlags {
     /// Specifications of one or more certificate signing endpoints
     #[arg(long, value_name = "external-ca", value_parser = super::external_ca::external_ca)]
     pub(crate) external_ca: Vec<ExternalCa>,
+    /// Serve the API to users over TLS on every manager ("on", "off") (default "off")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) api: Option<bool>,
+    /// TCP port of the API for users (default 2376)
+    #[arg(long, value_name = "port", value_parser = parse_port)]
+    pub(crate) api_port: Option<u16>,
+    /// Further names and addresses under which users reach the managers, separated by commas; replaces the list, "" clears it
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    pub(crate) api_host: Vec<String>,
+    /// Write the audit log ("on", "off") (default "on" from the first use of --api)
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) audit: Option<bool>,
     #[command(flatten)]
     pub(crate) proxy: ProxyFlags,
 }
@@ -61,6 +73,15 @@ impl SpecFlags {
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
+        spec.audit = self.audit.or(spec.audit);
+        if self.api.is_some() || self.api_port.is_some() || !self.api_host.is_empty() {
+            let api = spec.api.get_or_insert_default();
+            api.enabled = self.api.unwrap_or(api.enabled);
+            api.port = self.api_port.unwrap_or(api.port);
+            if !self.api_host.is_empty() {
+                api.hosts = self.api_host.iter().filter(|host| !host.is_empty()).cloned().collect();
+            }
+        }
         self.proxy.merge(spec);
         if !self.external_ca.is_empty() {
             spec.ca_config.external_cas.clone_from(&self.external_ca);
@@ -81,6 +102,10 @@ pub(super) fn on_or_off(text: &str) -> Result<bool, &'static str> {
         "off" => Ok(false),
         _ => Err("expected \"on\" or \"off\""),
     }
+}
+
+pub(super) fn parse_port(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|port| *port != 0).ok_or("expected a port from 1 to 65535")
 }
 
 /// Flags for the addresses and the availability of a new node.

@@ -25,6 +25,7 @@ use stored_spec::stored_spec;
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
+const API_HINT: &str = "The API port is on. Run 'swarm user create' to give a user access.";
 const PROXY_HINT: &str = "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
 
 #[derive(clap::Subcommand, Debug)]
@@ -168,14 +169,20 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     let node: NodeId = cli.api.post("/swarm/init", &request).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
-    if args.spec.proxy.enables_proxy() && !request.force_new_cluster {
-        print_line(PROXY_HINT)?;
+    if !request.force_new_cluster {
+        print_hints(&args.spec)?;
     }
     if request.auto_lock_managers {
         print_unlock_instructions(cli).await?;
     }
     warn_of_setup_problems(cli).await;
     Ok(())
+}
+
+/// Names the next step for each feature that the flags turn on.
+fn print_hints(flags: &SpecFlags) -> CliResult {
+    let hints = [flags.proxy.enables_proxy().then_some(PROXY_HINT), (flags.api == Some(true)).then_some(API_HINT)];
+    hints.into_iter().flatten().try_for_each(print_line)
 }
 
 fn suggest_advertise_addr(error: CliError) -> CliError {
@@ -272,9 +279,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
     print_line("Swarm updated.")?;
-    if args.spec.proxy.enables_proxy() {
-        print_line(PROXY_HINT)?;
-    }
+    print_hints(&args.spec)?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
     if args.spec.autolock == Some(true) && !was_locked {
         print_unlock_instructions(cli).await?;

@@ -1,6 +1,6 @@
 //! The flags of `init` and `update` that configure the reverse proxy.
 
-use super::flags::on_or_off;
+use super::flags::{on_or_off, parse_port};
 use crate::command_line::values;
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -80,10 +80,6 @@ impl ProxyFlags {
     pub(crate) fn enables_proxy(&self) -> bool {
         self.proxy == Some(true)
     }
-}
-
-fn parse_port(text: &str) -> Result<u16, &'static str> {
-    text.parse().ok().filter(|port| *port != 0).ok_or("expected a port from 1 to 65535")
 }
 
 /// The value of one `--proxy-trusted-ips`.

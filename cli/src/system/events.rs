@@ -3,10 +3,9 @@
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
-use crate::output::{print_line, unless_stdout_closed};
+use crate::output::print_line;
 use crate::query::Filters;
 use crate::times;
-use futures_util::StreamExt as _;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use swarm_template::{ObjectKind, Template, client_functions};
@@ -40,19 +39,7 @@ pub(crate) async fn events(args: &EventsArgs, invocation: &Invocation, cli: &Cli
         }
     }
     let bounds: Vec<(&str, &str)> = bounds.iter().map(|(name, text)| (*name, text.as_str())).collect();
-    let mut stream = cli.api.get_stream(&Filters::from_flags(&args.filter).url("/events", &bounds)).await?;
-    let mut buffer = Vec::new();
-    while let Some(chunk) = unless_stdout_closed(stream.next()).await? {
-        buffer.extend_from_slice(&chunk?);
-        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = buffer.drain(..=end).collect();
-            let line = String::from_utf8_lossy(&line);
-            if !line.trim().is_empty() {
-                print_line(&form.render(line.trim())?)?;
-            }
-        }
-    }
-    Ok(())
+    cli.api.for_each_line(&Filters::from_flags(&args.filter).url("/events", &bounds), |line| print_line(&form.render(line)?)).await
 }
 
 enum EventFormat {

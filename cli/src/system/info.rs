@@ -75,6 +75,14 @@ impl Info {
 
     fn pretty(&self) -> String {
         let mut out = LineWriter { json: &self.json, text: String::new() };
+        // The API port describes the cluster, and not the engine.
+        if self.json.get("Containers").is_none() && self.swarm.control_available {
+            out.non_empty(" Server Version", "ServerVersion");
+            out.line(&format!(" Swarm: {}", self.swarm.local_node_state));
+            swarm(&mut out.text, &self.swarm);
+            out.non_empty(" Name", "Name");
+            return out.text;
+        }
         for (label, key) in [
             (" Containers", "Containers"),
             ("  Running", "ContainersRunning"),
@@ -238,8 +246,16 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
         if let Some(proxy) = cluster.spec.proxy.as_ref().filter(|proxy| proxy.enabled) {
             proxy_part(out, proxy);
         }
+        if let Some(api) = cluster.spec.api.as_ref().filter(|api| api.enabled) {
+            let _ = writeln!(out, "  API:\n   Port: {}\n   Audit Log: {}", api.port, cluster.spec.audit.unwrap_or(true));
+            if !api.hosts.is_empty() {
+                let _ = writeln!(out, "   Hosts: {}", api.hosts.join(", "));
+            }
+        }
     }
-    let _ = writeln!(out, "  Node Address: {}", info.node_addr);
+    if !info.node_addr.is_empty() || !works {
+        let _ = writeln!(out, "  Node Address: {}", info.node_addr);
+    }
     let mut managers: Vec<&str> = info.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
     managers.sort_unstable();
     if !managers.is_empty() {

@@ -3,7 +3,6 @@
 mod container;
 mod create;
 mod credential;
-pub(crate) mod csv;
 mod file;
 pub(crate) mod generic_resource;
 mod mount;
@@ -14,6 +13,7 @@ pub(crate) mod port;
 mod scheduling;
 mod update;
 
+pub(crate) use crate::command_line::csv;
 pub(crate) use container::{ContainerFlags, HealthFlags};
 pub(crate) use create::CreateFlags;
 pub(crate) use credential::CredentialFlag;

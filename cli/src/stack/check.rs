@@ -1,0 +1,97 @@
+//! `stack check`: lists what a deployer may not deploy, and the command that grants it.
+
+use super::stack_path;
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
+use crate::output::{print_line, warn};
+use crate::service::pin::query_distribution;
+use futures_util::{StreamExt as _, stream};
+use swarm_compose::Stack;
+use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation};
+use swarm_types::validate::ImageReference;
+use swarm_types::{NetworkCreate, PayloadSpec, ServiceSpec};
+
+const CONCURRENT_QUERIES_MAX: usize = 8;
+
+pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
+    let mut violations: Vec<Violation> = cli.api.post(&check_path(name), &to_request(stack)).await?;
+    let status: Option<StackStatus> = cli.api.find(&stack_path(name)).await?;
+    let grants = status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
+    let images = stream::iter(&stack.services).map(|service| check_image(&service.spec, name, &grants, cli));
+    violations.extend(images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten());
+    if violations.is_empty() {
+        return print_line(&format!("Stack {name} needs no further grant."));
+    }
+    print_line(&format_report(violations, name))?;
+    Err(CliError::silent(1))
+}
+
+/// Reports all refusals of admission before a deploy changes anything.
+pub(super) async fn require_admission(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
+    match cli.api.client().post(&check_path(name)).unversioned().json(&to_request(stack)).fetch::<Vec<Violation>>().await {
+        Ok(violations) if violations.is_empty() => Ok(()),
+        Ok(violations) => Err(format!("{}\n\nNothing was deployed.", format_report(violations, name)).into()),
+        // The first write to a foreign stack is refused with the command that gives the right.
+        Err(error) if error.is_not_found() => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn check_path(name: &str) -> String {
+    format!("{}/check", stack_path(name))
+}
+
+fn to_request(stack: &Stack) -> StackCheck {
+    let without_data = |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
+    StackCheck {
+        services: stack.services.iter().map(|service| service.spec.clone()).collect(),
+        networks: stack.networks.iter().map(|network| NetworkCreate { name: network.name.clone(), ..network.create.clone() }).collect(),
+        secrets: stack.secrets.iter().map(without_data).collect(),
+        configs: stack.configs.iter().map(without_data).collect(),
+    }
+}
+
+/// Admission does not know where an image is. A node refuses to start a task from its own copy without a grant.
+async fn check_image(spec: &ServiceSpec, stack: &str, grants: &Grants, cli: &Cli) -> Option<Violation> {
+    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?.with_default_tag();
+    let repository = repository_of(image.clone());
+    let mut granted = grants.values(GrantKind::Image).filter_map(|value| ImageReference::parse(value).ok());
+    if repository.split(['/', '_']).next() == Some(stack) || granted.any(|granted| repository_of(granted) == repository) {
+        return None;
+    }
+    let name = image.familiar();
+    let grant = Grant::new(GrantKind::Image, repository);
+    // Only an admin learns which foreign images the nodes have.
+    let Some(distribution) = query_distribution::<serde_json::Value>(&image, None, cli).await else {
+        warn(&format!("WARNING: no registry offers image {name} without a login; if only nodes have it, the stack needs {grant}"));
+        return None;
+    };
+    // A registry describes a manifest, and a node the config of its image.
+    distribution["Descriptor"]["mediaType"].as_str()?.contains(".config.").then(|| Violation {
+        object: format!("service {}", spec.name),
+        field: "Image".to_owned(),
+        message: format!("{name} exists only on nodes"),
+        grant: Some(grant),
+    })
+}
+
+fn repository_of(image: ImageReference) -> String {
+    ImageReference { tag: None, digest: None, ..image }.familiar()
+}
+
+fn format_report(mut violations: Vec<Violation>, stack: &str) -> String {
+    violations.sort_by(|one, other| one.object.cmp(&other.object));
+    let mut lines = vec![format!("A deployer of stack {stack} may not use:")];
+    for of_object in violations.chunk_by(|one, other| one.object == other.object) {
+        lines.push(format!("  {}", of_object[0].object));
+        for Violation { field, message, grant, .. } in of_object {
+            lines.push(format!("    {field}: {message}{}", if grant.is_some() { "" } else { " (change the file)" }));
+        }
+    }
+    let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "the rest" };
+    let grants = Grants(violations.into_iter().filter_map(|violation| violation.grant).collect());
+    if !grants.0.is_empty() {
+        lines.push(format!("\nAn admin grants {extent} with:\n  {}", grants.command(stack)));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,200 @@
+//! The `user` commands manage the clients of the API port.
+
+mod context_file;
+mod credential;
+mod show;
+
+use crate::cli::Cli;
+use crate::command_line::{Invocation, PositionalArgs, values};
+use crate::error::CliResult;
+use crate::output::{print, print_line};
+use crate::query::escape;
+use crate::render::inspect::{InspectFlags, print_objects};
+use crate::render::list::FORMAT_HELP;
+use credential::CredentialFlags;
+use swarm_types::access::{CredentialRequest, Right, Rights, User, UserCreate, UserRole};
+
+const ROLE_HELP: &str = "Role of the user:
+'viewer':     Lists and inspects
+'operator':   Also logs, exec, scale, restart
+'deployer':   Also deploys and removes
+'admin':      Also users and the audit log";
+const CREATE_EXAMPLES: &str = "swarm user create ci --role deployer --stack shop --output ci.tar
+swarm user create board --role viewer --cluster --expiry 30d --token";
+
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum UserCommand {
+    /// Create a user with a client certificate or a token
+    #[command(override_usage = "[OPTIONS] USER", after_help = CREATE_EXAMPLES)]
+    Create(CreateArgs),
+    /// Display detailed information on one or more users
+    #[command(override_usage = "[OPTIONS] USER [USER...]")]
+    Inspect(InspectArgs),
+    /// List users
+    #[command(override_usage = "[OPTIONS]", alias = "list")]
+    Ls(LsArgs),
+    /// Remove one or more users, and end their open requests
+    #[command(override_usage = "USER [USER...]", alias = "remove")]
+    Rm(PositionalArgs),
+    /// Issue a new credential, and revoke the earlier ones
+    #[command(override_usage = "[OPTIONS] USER", after_help = "swarm user rotate ci --output ci.tar")]
+    Rotate(RotateArgs),
+    /// Change the rights of a user
+    #[command(override_usage = "[OPTIONS] USER", after_help = "swarm user update ada --role operator --stack-add blog")]
+    Update(UpdateArgs),
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct CreateArgs {
+    #[arg(long, value_name = "string", value_parser = parse_role, help = ROLE_HELP)]
+    role: Option<UserRole>,
+    /// Stacks that the role applies to
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    stack: Vec<String>,
+    /// Apply the role to the whole cluster; such an admin is root on every host
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    cluster: Option<bool>,
+    /// What the user may read beyond the role ("env", "configs", "logs")
+    #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
+    allow: Vec<Right>,
+    #[command(flatten)]
+    credential: CredentialFlags,
+    #[arg(hide = true)]
+    users: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct InspectArgs {
+    #[command(flatten)]
+    flags: InspectFlags,
+    #[arg(hide = true)]
+    users: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct LsArgs {
+    /// Only display names
+    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    quiet: Option<bool>,
+    #[arg(long, value_name = "string", help = FORMAT_HELP)]
+    format: Option<String>,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct RotateArgs {
+    /// Leave the earlier credentials valid until they expire
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    keep: Option<bool>,
+    #[command(flatten)]
+    credential: CredentialFlags,
+    #[arg(hide = true)]
+    users: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct UpdateArgs {
+    #[arg(long, value_name = "string", value_parser = parse_role, help = ROLE_HELP)]
+    role: Option<UserRole>,
+    /// Apply the role to the whole cluster instead of named stacks
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    cluster: Option<bool>,
+    /// Add stacks that the role applies to
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    stack_add: Vec<String>,
+    /// Remove stacks
+    #[arg(long, value_name = "strings", value_delimiter = ',')]
+    stack_rm: Vec<String>,
+    /// Add rights beyond the role ("env", "configs", "logs")
+    #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
+    allow_add: Vec<Right>,
+    /// Remove rights beyond the role
+    #[arg(long, value_name = "strings", value_delimiter = ',', value_parser = parse_right)]
+    allow_rm: Vec<Right>,
+    #[arg(hide = true)]
+    users: Vec<String>,
+}
+
+fn parse_role(text: &str) -> Result<UserRole, &'static str> {
+    text.parse().map_err(|_| r#"expected "viewer", "operator", "deployer" or "admin""#)
+}
+
+fn parse_right(text: &str) -> Result<Right, &'static str> {
+    text.parse().ok().filter(|right| Right::OPTIONAL.contains(right)).ok_or(r#"expected "env", "configs" or "logs""#)
+}
+
+pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
+    match command {
+        UserCommand::Create(args) => create(args, invocation, cli).await,
+        UserCommand::Inspect(args) => {
+            invocation.at_least_one_arg(&args.users)?;
+            print_objects(&args.flags, args.users.iter().map(|name| user_path(name)), show::pretty, cli).await
+        }
+        UserCommand::Ls(args) => {
+            invocation.no_args(&args.args)?;
+            let users: Vec<User> = cli.api.get("/swarm/users").await?;
+            show::print_users(&users, args.format.as_deref(), args.quiet.unwrap_or_default())
+        }
+        UserCommand::Rm(PositionalArgs { args }) => {
+            invocation.at_least_one_arg(&args)?;
+            cli.api.delete_each(&args, user_path).await
+        }
+        UserCommand::Rotate(args) => {
+            let path = format!("{}/rotate", user_path(invocation.one_arg(&args.users)?));
+            let request = CredentialRequest { keep: args.keep.unwrap_or_default(), ..args.credential.to_request() };
+            args.credential.issue(&path, &request, invocation, cli).await
+        }
+        UserCommand::Update(args) => update(&args, invocation, cli).await,
+    }
+}
+
+fn user_path(name: &str) -> String {
+    format!("/swarm/users/{}", escape(name))
+}
+
+async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let name = invocation.one_arg(&args.users)?.to_owned();
+    let role = args.role.ok_or_else(|| invocation.flag_error("specify --role: viewer, operator, deployer or admin"))?;
+    let cluster = args.cluster.unwrap_or_default();
+    if cluster != args.stack.is_empty() {
+        return Err(invocation.flag_error("specify either --stack or --cluster"));
+    }
+    let rights = Rights { role, cluster, stacks: args.stack.into_iter().collect(), allow: args.allow.into_iter().collect() };
+    let request = UserCreate { name, rights, credential: args.credential.to_request() };
+    args.credential.issue("/swarm/users/create", &request, invocation, cli).await
+}
+
+async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let name = invocation.one_arg(&args.users)?;
+    if !invocation.has_flags {
+        return print(&invocation.help);
+    }
+    let user: User = cli.api.get(&user_path(name)).await?;
+    let rights = merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
+    cli.api.post_and_warn(&format!("{}/update?version={}", user_path(user.id.as_str()), user.version.index), &rights).await?;
+    print_line(name)
+}
+
+/// A removal without effect is an error, because the admin would believe that a right has ended.
+fn merge_rights(mut rights: Rights, args: &UpdateArgs) -> CliResult<Rights> {
+    rights.role = args.role.unwrap_or(rights.role);
+    rights.cluster = args.cluster.unwrap_or(rights.cluster);
+    if rights.cluster {
+        if !args.stack_add.is_empty() || !args.stack_rm.is_empty() {
+            return Err("the role applies to the whole cluster; limit it with --cluster=false --stack-add STACK".into());
+        }
+        rights.stacks.clear();
+    }
+    if let Some(stack) = args.stack_rm.iter().find(|stack| !rights.stacks.contains(*stack)) {
+        return Err(format!("the role does not apply to stack {stack}").into());
+    }
+    if let Some(right) = args.allow_rm.iter().find(|right| rights.role >= right.role()) {
+        return Err(format!("the role {} includes the right '{right}'; choose a lower --role", rights.role).into());
+    }
+    rights.stacks.extend(args.stack_add.iter().cloned());
+    rights.stacks.retain(|stack| !args.stack_rm.contains(stack));
+    rights.allow.extend(&args.allow_add);
+    rights.allow.retain(|right| !args.allow_rm.contains(right));
+    Ok(rights)
+}
