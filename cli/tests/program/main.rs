@@ -7,4 +7,5 @@ mod messages;
 mod stacks;
 mod streams;
 mod support;
+mod users;
 mod waiting;

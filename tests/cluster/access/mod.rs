@@ -3,6 +3,8 @@
 //! The API port is on. Each check has its own users and stacks, and removes its services.
 
 mod deploying;
+mod policies;
+mod roles;
 mod shell;
 
 use anyhow::Result;
@@ -12,7 +14,19 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 /// The host that runs the tasks of deployers.
 const WORKER: u8 = 3;
 
-const CHECKS: &[Check<Cluster>] = &[("three commands deploy a stack from outside", deploying::three_commands_deploy)];
+const CHECKS: &[Check<Cluster>] = &[
+    ("three commands deploy a stack from outside", deploying::three_commands_deploy),
+    ("a token deploys through a follower", deploying::token_deploys_through_a_follower),
+    ("docker-py and dockerode deploy", deploying::libraries_deploy),
+    ("a viewer and an operator stay within their roles", roles::viewer_and_operator_are_limited),
+    ("a foreign stack is invisible", roles::foreign_stack_is_invisible),
+    ("a removal and a rotation end open streams", roles::revocation_ends_streams),
+    ("the command in a refusal makes the deploy pass", policies::printed_command_grants),
+    ("a quota limits growth only", policies::quota_limits_growth),
+    ("the guide passes", deploying::guide_passes),
+    // This check removes a manager, so it is the last.
+    ("an election and a restore change no right", policies::election_and_restore_keep_rights),
+];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("access", CheckOrder::Independent, set_up, CHECKS)]

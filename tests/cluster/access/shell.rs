@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, Output, run};
 use swarm_tests::TIMEOUT;
 
@@ -21,13 +21,38 @@ pub(super) fn run_on_host(cluster: &Cluster, number: u8, script: &str) -> Result
 
 pub(super) fn outside_command(cluster: &Cluster, script: &str) -> Command {
     let mut command = cluster.testbed().outside_command("sh");
-    command.env_remove("DOCKER_HOST").args(["-ec", &format!("cd\n{script}")]);
+    command.args(["-ec", &format!("cd\n{script}")]);
     command
 }
 
 pub(super) fn wait_for_port(cluster: &Cluster, manager: u8) -> Result<()> {
     let host = cluster.host(manager);
     cluster.until("the API port", TIMEOUT, || host.connect((host.ip(), API_PORT), TIMEOUT).map(drop))
+}
+
+pub(super) fn leader_and_follower(cluster: &Cluster) -> Result<[u8; 2]> {
+    Ok(if cluster.node(1)?["ManagerStatus"]["Leader"] == true { [1, 2] } else { [2, 1] })
+}
+
+/// Ignores standard error, because the warnings differ between docker clients.
+pub(super) fn expect_output(output: Output, expected: &str) -> Result<()> {
+    ensure!(output.status.success() && output.stdout.trim_end() == expected, "should have printed:\n{expected}\nnot: {output}");
+    Ok(())
+}
+
+/// Runs the command that a refusal suggests, as an admin.
+pub(super) fn run_printed_command(cluster: &Cluster, refusal: &Output) -> Result<()> {
+    let command = refusal.stderr.rsplit('`').nth(1).filter(|_| !refusal.status.success());
+    admin(cluster, command.with_context(|| format!("not a refusal with a command: {refusal}"))?).map(drop)
+}
+
+/// Waits until `swarm audit` with these flags has each `USER ACTION VERDICT`.
+pub(super) fn expect_audit(cluster: &Cluster, flags: &str, expected: &[&str]) -> Result<()> {
+    cluster.until("the audit records", TIMEOUT, || {
+        let log = admin(cluster, &format!("swarm audit {flags} --format '{}'", "{{.User}} {{.Action}} {{.Verdict}}"))?;
+        ensure!(expected.iter().all(|record| log.lines().any(|line| line == *record)), "should have {expected:?}:\n{log}");
+        Ok(())
+    })
 }
 
 /// A user whose certificate is in `NAME.tar`, and in the Docker context of its name.
@@ -59,6 +84,14 @@ impl<'a> User<'a> {
     /// A non-zero exit code is not an error here.
     pub(super) fn run(&self, script: &str) -> Result<Output> {
         run(self.command(script))
+    }
+
+    /// Like [`Self::run`], against the given manager. It sets the variables that libraries read.
+    pub(super) fn run_at(&self, manager: u8, script: &str) -> Result<Output> {
+        let host = format!("tcp://{}:{API_PORT}", self.cluster.host(manager).ip());
+        let name = self.name;
+        let variables = format!("DOCKER_HOST={host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=\"$PWD/{name}/tls/docker\"");
+        run(outside_command(self.cluster, &format!("tar -xf {name}.tar --one-top-level\nexport {variables}\n{script}")))
     }
 
     /// Writes `STACK.yml` and deploys it with the docker CLI. `yaml` has no `version`.

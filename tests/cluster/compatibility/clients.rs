@@ -1,7 +1,7 @@
 //! Runs unmodified third-party clients on one host. The host has a service and a standalone container on the network `shared`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -10,7 +10,7 @@ use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, cache_dir, text_at, walkthrough::build_images};
 
-use crate::compatibility::docker_py::{self, INSTALL_TIMEOUT, ensure_venv};
+use crate::compatibility::docker_py::{self, INSTALL_TIMEOUT, ensure_venv, lock_installation};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/compatibility/clients");
 const ANSIBLE_PACKAGES: &[&str] = &["ansible-core==2.18.6", "Jinja2==3.1.6", "requests==2.32.3", "urllib3==2.4.0", docker_py::PACKAGE];
@@ -52,6 +52,7 @@ fn run_client(cluster: &Cluster, script: &str) -> Result<String> {
 
 /// Runs `script` in `directory`, unless it has installed this `version` there before.
 fn install_once(directory: &Path, version: &str, script: &str) -> Result<()> {
+    let _lock = lock_installation(directory)?;
     let mark = directory.join("installed");
     if !fs::read_to_string(&mark).is_ok_and(|installed| installed == version) {
         fs::create_dir_all(directory)?;
@@ -106,10 +107,15 @@ fn skopeo(cluster: &Cluster) -> Result<()> {
     docker(cluster, "image inspect copied:1").map(drop)
 }
 
-fn dockerode(cluster: &Cluster) -> Result<()> {
+/// Returns the value for `NODE_PATH`.
+pub(crate) fn ensure_dockerode() -> Result<PathBuf> {
     let install = r#"cp "$FILES"/package*.json .; npm ci --omit optional --ignore-scripts --no-audit --no-fund"#;
     install_once(&cache_dir()?.join("dockerode"), include_str!("clients/package-lock.json"), install)?;
-    run_client(cluster, r#"NODE_PATH="$CACHE/dockerode/node_modules" node "$FILES/drive.js""#).map(drop)
+    Ok(cache_dir()?.join("dockerode/node_modules"))
+}
+
+fn dockerode(cluster: &Cluster) -> Result<()> {
+    run_client(cluster, &format!(r#"NODE_PATH='{}' node "$FILES/drive.js""#, ensure_dockerode()?.display())).map(drop)
 }
 
 fn ansible(cluster: &Cluster) -> Result<()> {

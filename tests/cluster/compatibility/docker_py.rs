@@ -1,10 +1,12 @@
 //! Tests that the unmodified docker-py from PyPI drives a cluster through the agent's socket.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use nix::fcntl::{Flock, FlockArg};
 use swarm_testkit::{Cluster, run_with_timeout};
 use swarm_tests::scenario::{CheckOrder, Scenario};
 
@@ -39,6 +41,7 @@ pub(crate) fn ensure_venv(name: &str, packages: &[&str]) -> Result<PathBuf> {
     let directory = swarm_tests::cache_dir()?.join(name);
     let python = directory.join("bin/python");
     let mark = directory.join(packages.join(","));
+    let _lock = lock_installation(&directory)?;
     if !mark.exists() {
         // scripts/setup.sh installs the venv module for Debian's own Python.
         let mut make = Command::new("/usr/bin/python3");
@@ -50,4 +53,9 @@ pub(crate) fn ensure_venv(name: &str, packages: &[&str]) -> Result<PathBuf> {
         std::fs::write(&mark, "")?;
     }
     Ok(python)
+}
+
+/// Scenarios run at the same time, and some need the same client.
+pub(crate) fn lock_installation(directory: &Path) -> Result<Flock<File>> {
+    Flock::lock(File::create(directory.with_extension("lock"))?, FlockArg::LockExclusive).map_err(|(_, error)| error.into())
 }
