@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 use swarm_access::{PrincipalName, View};
-use swarm_protocol::{Caller, Subject};
+use swarm_protocol::{Caller, Subject, node_stream::AccessRecord};
 use swarm_state::{Change, Cluster, Key, Object, State};
 use swarm_types::{
     ServiceSpec,
-    access::{AuditRecord, Verdict},
+    access::{AuditRecord, Verdict, stack_of},
 };
 use tokio::time::Instant;
 
@@ -38,6 +38,26 @@ pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, actio
     };
     let user = name.map_or_else(|| UNKNOWN_USER.to_owned(), |name| name.to_string());
     AuditRecord { time: crate::now(), user, address: caller.name().to_owned(), action: action.to_owned(), ..AuditRecord::default() }
+}
+
+/// Returns `None` for a read.
+pub(super) fn describe_remote_access(state: &State, access: &AccessRecord) -> Option<AuditRecord> {
+    let attribute = |name: &str| access.attributes.get(name).map(String::as_str);
+    let operation = attribute("operation").filter(|operation| !["logs", "top", "diff"].contains(operation))?;
+    let task = access.container_name.rsplit('.').next().and_then(|id| state.task(id.parse().ok()?));
+    let kind = match task {
+        Some(_) => "task",
+        None if access.container_id.is_empty() => "node",
+        None => "container",
+    };
+    let program = attribute("command").and_then(|command| command.split(' ').next());
+    let caller = Caller::from_header(attribute("client").unwrap_or_default());
+    Some(AuditRecord {
+        object: if access.container_name.is_empty() { access.node.to_string() } else { access.container_name.clone() },
+        stack: task.and_then(|task| stack_of(state.task_owner_labels(task)?)).unwrap_or_default().to_owned(),
+        detail: program.or(attribute("path")).unwrap_or_default().to_owned(),
+        ..new_record(state, Subject::Local, &caller, &format!("{kind}.{operation}"))
+    })
 }
 
 /// Turns a record into that of a refusal.

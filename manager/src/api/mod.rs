@@ -40,5 +40,5 @@ pub(crate) use credentials::ensure_user_ca;
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub use port::Port;
-pub use serve::router;
+pub use serve::{record_remote_access, router};
 pub use status::ApiError;

@@ -13,7 +13,7 @@ use axum::{Router, body::Body, extract::State, response::IntoResponse};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use std::{sync::Arc, time::Duration};
 use swarm_access::{Principal, PrincipalName};
-use swarm_protocol::{Caller, Subject, headers};
+use swarm_protocol::{Caller, Subject, headers, node_stream::AccessRecord};
 use swarm_types::{
     PayloadSpec, RemoteManager,
     access::{AuditRecord, stack_of},
@@ -113,6 +113,14 @@ pub(super) async fn record(context: &Context, record: AuditRecord) -> ApiResult<
     let response =
         tokio::time::timeout(REQUEST_TIMEOUT, run(context, &request, endpoint, false)).await.unwrap_or(Err(ApiError::Deadline))?;
     if response.status().is_success() { Ok(()) } else { Err(ApiError::AuditRecord(response.status())) }
+}
+
+/// Records what a client of a local socket does to a container of another node. It never delays that client, who may be repairing the quorum.
+pub fn record_remote_access(context: &Context, access: &AccessRecord) {
+    if let Some(new) = audit::describe_remote_access(&context.store.state(), access) {
+        let context = context.clone();
+        tokio::spawn(async move { record_in_background(&context, new).await });
+    }
 }
 
 /// Stores the record within the rate limit.

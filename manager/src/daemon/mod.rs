@@ -9,7 +9,7 @@ mod open;
 mod process_lock;
 
 use crate::{
-    ca,
+    api, ca,
     config::Config,
     control::{self, Control, Phase},
     disk_space::DiskSpace,
@@ -128,7 +128,8 @@ async fn start(
     if member.finished && !member.forcing {
         raft.suspend();
     }
-    let Modules { handlers, leader_client, events, port: api_port } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
+    let Modules { handlers, leader_client, events, context, port: api_port } =
+        Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
     let Handlers { store, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
@@ -162,7 +163,9 @@ async fn start(
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
     let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
-    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id));
+    let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
+        api::record_remote_access(&context, access)
+    }));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));
     let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));

@@ -18,6 +18,7 @@ pub(super) struct Modules {
     pub(super) handlers: Handlers,
     pub(super) leader_client: Arc<LeaderClient>,
     pub(super) events: EventLog,
+    pub(super) context: api::Context,
     pub(super) port: api::Port,
 }
 
@@ -43,11 +44,11 @@ impl Modules {
             dispatcher,
             logs,
             streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
-            api: api::router(context),
+            api: api::router(context.clone()),
             store,
             cluster_id: cluster_id.to_string(),
             node_id,
         };
-        Self { handlers, leader_client, events, port }
+        Self { handlers, leader_client, events, context, port }
     }
 }

@@ -22,8 +22,12 @@ use swarm_protocol::{
 };
 use swarm_types::{NodeId, standalone::ContainerPlacement};
 
-/// Returns the routes for the agent of `node_id`. Port 2377 must not serve them.
-pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
+/// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each access of that agent's clients.
+pub fn private_router(streams: NodeStreams, node_id: NodeId, audit: impl Fn(&AccessRecord) + Clone + Send + Sync + 'static) -> Router {
+    let record = move |streams, record: Json<AccessRecord>| {
+        audit(&record);
+        record_access(streams, node_id, record)
+    };
     Router::new()
         .route(paths::INTERNAL_STREAM, post(open))
         .route(paths::INTERNAL_TASK_CONTAINER, post(locate))
@@ -31,7 +35,7 @@ pub fn private_router(streams: NodeStreams, node_id: NodeId) -> Router {
         .route(paths::INTERNAL_MATCHING_NODES, post(matching_nodes))
         .route(paths::INTERNAL_PLACE_CONTAINER, post(place_container))
         .route(paths::INTERNAL_IMAGE_GRANT, post(grant))
-        .route(paths::INTERNAL_ACCESS_RECORD, post(move |streams, record| record_access(streams, node_id, record)))
+        .route(paths::INTERNAL_ACCESS_RECORD, post(record))
         .with_state(streams)
 }
 

@@ -84,3 +84,17 @@ async fn refusals_are_limited_counted_and_printable() {
     assert_eq!((&records[0]["User"], &records[0]["Object"]), (&json!("(unknown)"), &json!("a b")));
     assert!(field(&records, "/Detail")[30].starts_with("(70 earlier refusals have no record)"));
 }
+
+#[tokio::test]
+async fn an_exec_from_a_local_socket_is_recorded_without_its_arguments() {
+    let world = World::new();
+    let (_, created) = world.post("/services/create", &with(spec("web"), "/Labels", json!({STACK_LABEL: "shop"}))).await;
+    let task = world.task(7, created["ID"].as_str().unwrap().parse().unwrap(), 1, Some(1)).await;
+    let attributes = json!({"operation": "exec", "client": "uid 0", "command": "login --password x"});
+    let access = json!({"node": node_id(1), "container_id": "c1", "container_name": format!("web.1.{task}"), "attributes": attributes});
+    let record = crate::api::audit::describe_remote_access(&world.store.state(), &serde_json::from_value(access).unwrap()).unwrap();
+    assert_eq!(
+        [record.user, record.address, record.action, record.stack, record.detail],
+        ["(local)", "uid 0", "task.exec", "shop", "login"]
+    );
+}
