@@ -24,6 +24,8 @@ pub(crate) struct Paths {
     pub(crate) task_sockets: PathBuf,
     /// Generated `resolv.conf` files of containers.
     pub(crate) resolvers: PathBuf,
+    /// The images that restricted stacks have pulled.
+    pub(crate) confirmed_images: PathBuf,
     pub(crate) manager: ManagerDir,
     pub(crate) manager_socket: PathBuf,
     /// The manager process holds this file locked.
@@ -45,6 +47,7 @@ impl Paths {
             files: state_dir.join("files"),
             task_sockets: state_dir.join("task-sockets"),
             resolvers: state_dir.join("resolvers"),
+            confirmed_images: state_dir.join("confirmed-images.json"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
             manager_lock: state_dir.join("manager.lock"),
@@ -72,6 +75,7 @@ impl Paths {
         self.wipe_manager()?;
         remove_dir(&self.worker)?;
         remove_dir(&self.resolvers)?;
+        remove_file(&self.confirmed_images)?;
         // The WireGuard key belongs to one membership.
         remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;
         remove_file(&self.restore_socket)?;

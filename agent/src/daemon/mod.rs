@@ -207,12 +207,15 @@ fn prepare_containers(
         .map_err(|error| engine_error(chain(&error)))?;
     let executor = executor.with_task_sockets(paths.task_sockets.clone());
     let executor = Arc::new(
-        executor.with_images(images).with_files(paths.files.clone()).with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
+        executor
+            .with_images(images, paths.confirmed_images.clone())
+            .with_files(paths.files.clone())
+            .with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) =
         Networks::new(&paths.state_dir, &config.plugin_dir, &config.proxy_bin, config.encrypted_port, engine_networks)?;
-    executor.watch_networks(networks.status());
+    executor.watch_networks(&networks);
     let driver_socket = inherited.take(network_loops.driver_socket());
     inherited.remove_unused();
     let network_loops = network_loops.run(driver_socket, Arc::<DockerExecutor>::clone(&executor));

@@ -5,20 +5,25 @@ use crate::network::{OPTION_TASK, assign_host_ports};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment};
-use swarm_template::{Functions, Struct, Value};
+use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, restriction::Restriction};
+use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,
-    RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId, access::ServiceAccount,
+    RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    access::{ServiceAccount, stack_of},
 };
 
 /// Docker's default.
 pub(super) const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// The agent expands templates outside the limits of the container. All templates of a spec, or all files, share the bytes.
+const RESTRICTED_TEMPLATE_LIMITS: Limits = Limits { steps_max: 50_000, bytes_max: 4 << 20, depth_max: 100 };
 
 /// The node and cluster settings that a container's configuration depends on.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -59,6 +64,8 @@ pub struct ContainerConfig {
     /// `None` for a network attachment.
     pub service_id: Option<ServiceId>,
     pub service_name: String,
+    pub stack: Option<String>,
+    pub restriction: Option<Arc<Restriction>>,
     /// See [`container_name`].
     pub name: String,
     /// All templates are expanded.
@@ -126,6 +133,8 @@ impl ContainerConfig {
             node_id,
             service_id: shared.service_id,
             service_name: shared.service_name.clone(),
+            stack: stack_of(&shared.service_labels).map(str::to_owned),
+            restriction: task.restriction.clone(),
             name: container_name(task, shared, node_id),
             spec,
             resources: shared.template.resources.clone(),
@@ -270,6 +279,8 @@ fn check_mount(mount: &Mount) -> Result<(), ContainerConfigError> {
 /// Expands the Go templates of one task's spec.
 pub(super) struct TemplateContext {
     data: Value,
+    /// The limits that remain for a task of a restricted stack.
+    limits: Cell<Option<Limits>>,
 }
 
 impl TemplateContext {
@@ -290,7 +301,7 @@ impl TemplateContext {
             .field("Name", container_name(task, shared, node_id).as_str())
             .field("Slot", slot_text(task, node_id).as_str());
         let data = Struct::new("template.Context").field("Service", service).field("Node", host).field("Task", own);
-        Self { data: data.into() }
+        Self { data: data.into(), limits: Cell::new(task.restriction.as_ref().map(|_| RESTRICTED_TEMPLATE_LIMITS)) }
     }
 
     fn expand(&self, spec: &mut ContainerSpec) -> Result<(), ContainerConfigError> {
@@ -337,7 +348,10 @@ impl TemplateContext {
     /// Expands `text` with additional template functions.
     pub(super) fn with(&self, text: &str, functions: &Functions) -> Result<String, String> {
         let template = swarm_template::service_template(text, functions).map_err(|error| error.to_string())?;
-        template.render(&self.data).map_err(|error| error.to_string())
+        let limits = self.limits.get();
+        let output = template.limits(limits.unwrap_or_default()).render(&self.data).map_err(|error| error.to_string())?;
+        self.limits.set(limits.map(|limits| Limits { bytes_max: limits.bytes_max.saturating_sub(output.len()), ..limits }));
+        Ok(output)
     }
 }
 

@@ -183,7 +183,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
+    fn start<'a>(&'a self, _task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Start, task).await?;

@@ -56,8 +56,8 @@ pub trait Executor: Send + Sync + 'static {
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;
 
-    /// Succeeds if the container already runs.
-    fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
+    /// Succeeds if the container already runs. A task of a restricted stack starts only when it is isolated.
+    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
     /// Sends the stop signal, kills the container after `grace` (whole seconds), and waits for its exit. Succeeds if it does not run or
     /// exist.

@@ -134,9 +134,15 @@ impl Images {
         Ok(self.fetch_config(source, &FindImageRequest::new(name, SearchKind::ForClient)).await?.pinned_name(name))
     }
 
+    /// Whether the engine lists an image under exactly this name.
+    pub(crate) async fn has_name(&self, name: &ImageName) -> Result<bool, ImageError> {
+        let name = name.to_string();
+        Ok(self.engine.inspect(&name).await?.is_some_and(|image| image.references().any(|reference| *reference == name)))
+    }
+
     /// Returns the reference with which a container gets the agent's copy of the image.
-    pub(crate) async fn container_reference(&self, name: &ImageName) -> Result<Option<String>, ImageError> {
-        let Some(image) = self.find_image(&ImageQuery::new(name, false)).await? else {
+    pub(crate) async fn container_reference(&self, name: &ImageName, kind: SearchKind) -> Result<Option<String>, ImageError> {
+        let Some(image) = self.find_image(&ImageQuery::new(name, false).for_search(kind)).await? else {
             return Ok(None);
         };
         let is_containerd = name.digest() != Some(&image.id) && self.engine.store().await?.is_containerd;

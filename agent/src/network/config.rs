@@ -3,8 +3,9 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
-use swarm_protocol::{AgentView, Generation, NetworkView};
+use swarm_protocol::{AgentView, AssignedTask, Generation, NetworkView};
 use swarm_types::{NetworkId, NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -24,6 +25,7 @@ pub struct MemberConfig {
     /// The generation of the cluster state that `view` derives from.
     pub generation: Generation,
     pub view: NetworkView,
+    pub tasks: Arc<BTreeMap<TaskId, AssignedTask>>,
     /// The networks of desired tasks, and of exited ones. A client may start their containers again, which name the networks by id.
     pub task_networks: BTreeSet<NetworkId>,
     /// The DNS servers of the tasks whose spec sets any.
@@ -52,7 +54,14 @@ impl MemberConfig {
             task.desired_state <= TaskState::Complete || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
         });
         let task_networks = startable.flat_map(|task| &task.attachments).map(|attachment| attachment.network).collect();
-        Self { node, task_networks, generation: view.generation, view: view.networks.clone(), name_servers: name_servers.collect() }
+        Self {
+            node,
+            tasks: Arc::clone(&view.tasks),
+            task_networks,
+            generation: view.generation,
+            view: view.networks.clone(),
+            name_servers: name_servers.collect(),
+        }
     }
 
     /// Applies an update that changed no task.

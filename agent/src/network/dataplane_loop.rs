@@ -429,6 +429,7 @@ fn is_same(a: &NetworkView, b: &NetworkView) -> bool {
     tables(a) == tables(b)
         && Arc::ptr_eq(&a.nodes, &b.nodes)
         && a.data_path_port == b.data_path_port
+        && a.hosts.is_empty() == b.hosts.is_empty()
         && a.proxy.tasks.ptr_eq(&b.proxy.tasks)
 }
 

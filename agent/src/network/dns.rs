@@ -140,14 +140,19 @@ fn refresh_zones(zones: &mut Zones, view: &NetworkView) {
 fn zone(table: &NetworkTable) -> Zone {
     let subnets = table.network.subnets.iter().map(|subnet| subnet.subnet).collect();
     let mut zone = Zone::new(&table.network.name, subnets);
+    let mut guests = Zone::default();
     let mut in_service = HashMap::<ServiceId, Vec<IpAddr>>::new();
     // A task's hostname may equal the name of a service. The service takes precedence.
-    let of_services = table.services.values().flat_map(|service| std::iter::once(&service.name).chain(&service.aliases));
-    let of_services: HashSet<_> = of_services.map(|name| name.to_ascii_lowercase()).collect();
+    let of_services = table.services.values().flat_map(|service| {
+        std::iter::once(&service.name).chain(&service.aliases).map(|name| (service.is_guest, name.to_ascii_lowercase()))
+    });
+    let of_services: HashSet<_> = of_services.collect();
     for endpoint in table.endpoints.values() {
         match endpoint.service {
             Some(service) => {
-                let own = endpoint.task_aliases.iter().filter(|name| !of_services.contains(&name.to_ascii_lowercase()));
+                let is_guest = table.services.get(&service).is_some_and(|service| service.is_guest);
+                let zone = if is_guest { &mut guests } else { &mut zone };
+                let own = endpoint.task_aliases.iter().filter(|name| !of_services.contains(&(is_guest, name.to_ascii_lowercase())));
                 let names = std::iter::once(&endpoint.name).chain(own).map(String::as_str);
                 zone.add_task(names, &endpoint.addresses, endpoint.in_service);
                 if endpoint.in_service {
@@ -162,8 +167,10 @@ fn zone(table: &NetworkTable) -> Zone {
     }
     for service in table.services.values() {
         let names = std::iter::once(&service.name).chain(&service.aliases).map(String::as_str);
+        let zone = if service.is_guest { &mut guests } else { &mut zone };
         zone.add_service(names, &service.vips, in_service.get(&service.service).map_or(&[][..], Vec::as_slice));
     }
+    zone.add_guests(guests);
     zone
 }
 

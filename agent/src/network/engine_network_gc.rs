@@ -320,6 +320,7 @@ mod tests {
 
         // The agent restarts as a member that needs no network, and then leaves.
         let member = MemberConfig {
+            tasks: Arc::default(),
             task_networks: BTreeSet::new(),
             node: NodeId::from_random([2; 16]),
             generation: Generation::of(1),

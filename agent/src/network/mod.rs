@@ -3,6 +3,7 @@
 //! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
 //! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
 //! - `dns` builds the DNS tables, and redirects the queries of containers that were connected later.
+//! - `isolation` filters the packets of the tasks of restricted stacks.
 //! - `proxy` runs the reverse proxy.
 //! - `driver` is dockerd's network driver and connects containers.
 //! - `attachments` reports standalone containers to the managers.
@@ -24,6 +25,7 @@ mod dns;
 mod driver;
 mod engine_network_gc;
 mod host_ports;
+mod isolation;
 mod link_repair;
 mod options;
 mod plan;
@@ -44,6 +46,8 @@ pub use driver::socket::start_standby;
 pub use driver::standby::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, run_standby};
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub(crate) use host_ports::assign_host_ports;
+pub use isolation::TaskNamespaces;
+pub(crate) use isolation::{StartPermit, TaskIsolation};
 pub use options::AttachRequest;
 pub(crate) use options::{
     LABEL_NODE_LOCAL, LABEL_RESOLVER, OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
@@ -58,6 +62,7 @@ use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
 use dns::{DnsService, redirects::DnsRedirects};
 use driver::{Driver, state::DriverState};
 use engine_network_gc::{CleanupState, EngineNetworkGc};
+use isolation::IsolationLoop;
 use proxy::{ProxyHandle, ProxyLoop};
 use reservations::Reservations;
 use std::{
@@ -67,7 +72,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{Dataplane, Netns, Prefix, UserspaceTunnel};
+use swarm_dataplane::{Dataplane, Netns, Prefix, TaskFilter, UserspaceTunnel};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
 use tokio::sync::{mpsc, watch};
@@ -94,6 +99,7 @@ pub struct Networks {
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
     pub(crate) proxy: ProxyHandle,
+    pub(crate) isolation: TaskIsolation,
     cleanup: watch::Receiver<CleanupState>,
     tunnel: TunnelSettings,
     link: Arc<watch::Sender<ManagerLink>>,
@@ -114,6 +120,7 @@ impl std::fmt::Debug for Networks {
 pub struct NetworkLoops {
     dataplane_loop: DataplaneLoop,
     proxy_loop: ProxyLoop,
+    isolation_loop: IsolationLoop,
     driver: Driver,
     attachments: Arc<Attachments>,
     redirects: Arc<DnsRedirects>,
@@ -130,14 +137,16 @@ impl NetworkLoops {
     }
 
     /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
-    pub async fn run(self, socket: Option<UnixListener>, containers: Arc<dyn StandaloneContainers>) {
+    pub async fn run(self, socket: Option<UnixListener>, containers: Arc<impl StandaloneContainers + TaskNamespaces>) {
         let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
         let dataplane_loop = self.dataplane_loop.run();
         let driver = self.driver.serve(self.socket, socket);
         let gc = self.gc.run();
         let names = dns::publish_changes(self.dns, self.config);
         let redirects = self.redirects.run();
-        tokio::join!(dataplane_loop, self.proxy_loop.run(), driver, gc, names, redirects, self.attachments.run(&*containers), recovery);
+        let isolation = self.isolation_loop.run(&*containers);
+        let attachments = self.attachments.run(&*containers);
+        tokio::join!(dataplane_loop, self.proxy_loop.run(), driver, gc, names, redirects, isolation, attachments, recovery);
     }
 }
 
@@ -207,12 +216,16 @@ impl Networks {
             missing: BTreeMap::new(),
             cleanup,
         };
-        let loops = NetworkLoops { dataplane_loop, proxy_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
+        let filter = TaskFilter::new(prefix, Netns::current()?);
+        let (isolation_loop, isolation) = IsolationLoop::new(filter, state_dir, config_rx.clone(), driver.starts.clone());
+        let loops =
+            NetworkLoops { isolation_loop, dataplane_loop, proxy_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
         let networks = Self {
             prefix,
             config: Arc::new(config),
             status: status_rx,
             proxy: loops.proxy_loop.handle(),
+            isolation,
             cleanup: cleanup_rx,
             tunnel,
             link: Arc::new(link),
@@ -271,6 +284,7 @@ impl Networks {
                     .wait_for(|cleanup| *cleanup != CleanupState::Pending)
                     .await
                     .is_ok_and(|cleanup| *cleanup == CleanupState::Complete)
+                && self.isolation.status_rx.clone().wait_for(|status| status.is_clear).await.is_ok()
         };
         tokio::time::timeout(CLEAR_TIMEOUT, cleared).await.unwrap_or_default()
     }

@@ -102,7 +102,8 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
         Ok(end) => (Some(tunnel_config(node, view, underlay_mtu, end)), None),
         Err(reason) => (None, Some(reason)),
     };
-    let mut desired = DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel };
+    let mut desired =
+        DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel, checks_ingress_sources: !view.hosts.is_empty() };
     for is_encrypted in [false, true] {
         if let Some(transit) = transit::plan_transit(node, view, is_encrypted, vxlan_mtu(is_encrypted, underlay_mtu, vtep)) {
             desired.add_transit(transit);
@@ -223,12 +224,15 @@ fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(P
 
 /// Returns the published protocol and port, and the target port.
 pub(super) fn port_mapping(port: &PortConfig) -> Option<((Protocol, u16), u16)> {
-    let protocol = match port.protocol {
+    Some(((protocol(port.protocol), u16::try_from(port.published_port).ok()?), u16::try_from(port.target_port).ok()?))
+}
+
+pub(super) fn protocol(protocol: PortProtocol) -> Protocol {
+    match protocol {
         PortProtocol::Tcp => Protocol::Tcp,
         PortProtocol::Udp => Protocol::Udp,
         PortProtocol::Sctp => Protocol::Sctp,
-    };
-    Some(((protocol, u16::try_from(port.published_port).ok()?), u16::try_from(port.target_port).ok()?))
+    }
 }
 
 #[cfg(test)]

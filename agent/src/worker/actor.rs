@@ -236,7 +236,7 @@ impl Actor {
 
     async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
         self.ensure_files().await?;
-        let started = self.context.executor.start(&id).await;
+        let started = self.context.executor.start(self.id, &id).await;
         self.observed = Observation::Stale;
         started.map_err(|error| match error {
             ExecutorError::Rejected(text) => StepError::Final { message: None, text: format!("starting container failed: {text}") },
@@ -314,9 +314,11 @@ impl Actor {
         let offline = self.context.prefer_offline_images;
         let network_config = self.context.networks.borrow().clone();
         let networks = network_config.member().map(|member| member.view.clone()).unwrap_or_default();
+        // The restriction of a task changes with the policy of its stack.
+        let current = network_config.member().and_then(|member| member.tasks.get(&self.id)).unwrap_or(task);
         let config = ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
         let config = config.map_err(|error| unresolved(error.to_string()))?;
-        Ok(ContainerConfig { registry_auth: self.registry_auth(), ..config })
+        Ok(ContainerConfig { registry_auth: self.registry_auth(), restriction: current.restriction.clone(), ..config })
     }
 
     fn registry_auth(&self) -> Option<Arc<RegistryAuth>> {

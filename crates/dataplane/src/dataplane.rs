@@ -238,7 +238,7 @@ impl Dataplane {
             let is_same = last.networks.get(id) == desired.networks.get(id)
                 && last.nodes == desired.nodes
                 && shared_settings(last) == shared_settings(desired);
-            is_same && last.tunnel == desired.tunnel
+            is_same && last.tunnel == desired.tunnel && last.checks_ingress_sources == desired.checks_ingress_sources
         })
     }
 

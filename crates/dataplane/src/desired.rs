@@ -24,6 +24,8 @@ pub struct DesiredState {
     pub mesh: Option<Mesh>,
     /// Set if the node has an encrypted network.
     pub tunnel: Option<TunnelConfig>,
+    /// Drops the packets that a task sends to the ingress network with another address. The [`TaskFilter`](crate::TaskFilter) relies on it.
+    pub checks_ingress_sources: bool,
 }
 
 /// The WireGuard tunnel for encrypted networks.

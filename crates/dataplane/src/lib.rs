@@ -47,6 +47,7 @@ pub use features::{KernelFeatures, observe_mtu};
 pub use names::{Prefix, task_mac};
 pub use netfilter::firewall::observe_blocked_bridges;
 pub use netfilter::port_counters::PortCounters;
+pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use report::Report;

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_protocol::restriction::{Restriction, is_guest_name};
-use swarm_state::{State, Task};
+use swarm_state::{Event, Object, State, Task};
 use swarm_types::{
     Labels, MountType, NetworkId,
-    access::{GrantKind, Grants, stack_of},
+    access::{GrantKind, Grants, StackPolicy, stack_of},
 };
 
 pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restriction>> {
@@ -18,6 +18,19 @@ pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restric
         foreign_networks: networks.filter(|network| !owns_network(state, &policy.name, *network)).collect(),
         writable_binds: writable_binds(state, task),
     }))
+}
+
+pub(super) fn restricting_policy(object: Option<&Object>) -> Option<&StackPolicy> {
+    match object? {
+        Object::StackPolicy(policy) if policy.restricted => Some(policy),
+        _ => None,
+    }
+}
+
+/// A write under a quota renews the policy without changing it.
+pub(super) fn changes_restriction(event: &Event) -> bool {
+    let grants = |object| restricting_policy(object).map(|policy| &policy.grants);
+    grants(event.old.as_ref()) != grants(event.new.as_ref())
 }
 
 /// Only the node expands a template, so any path may contain such a source.

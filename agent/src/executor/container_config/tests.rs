@@ -181,3 +181,12 @@ fn grace_is_cut_to_whole_seconds() {
     assert_eq!(grace(Some(2_999_999_999)), Duration::from_secs(2));
     assert_eq!(grace(Some(-5)), Duration::ZERO);
 }
+
+#[test]
+fn the_templates_of_a_restricted_task_share_one_limit() {
+    let restricted = AssignedTask { restriction: Some(Arc::default()), ..task(1) };
+    let with_megabytes = |count| shared(ContainerSpec { env: vec![format!("A={}{{{{1}}}}", "a".repeat(1 << 20)); count], ..image() });
+    assert!(config(&restricted, &with_megabytes(1)).is_ok());
+    assert!(config(&restricted, &with_megabytes(4)).is_err());
+    assert!(config(&task(1), &with_megabytes(4)).is_ok());
+}

@@ -77,7 +77,12 @@ mod tests {
         executor.check_network_driver(false).await.expect("the driver responds");
         is_broken.store(true, Ordering::Relaxed);
         executor.check_network_driver(false).await.expect("the result is cached");
-        assert!(executor.start(&ContainerId::new("c")).await.is_err_and(|error| error.is_temporary()));
+        assert!(
+            executor
+                .start(swarm_types::TaskId::from_random([1; 16]), &ContainerId::new("c"))
+                .await
+                .is_err_and(|error| error.is_temporary())
+        );
         assert!(matches!(executor.check_network_driver(false).await, Err(ExecutorError::DriverUnreachable(_))));
     }
 }

@@ -157,13 +157,10 @@ impl ImagePuller {
     /// Returns the reference under which the engine has an image of another node, or an image that is pinned to its config.
     pub(super) async fn reference_of_copy(&self, image: &str) -> Result<Option<String>, ExecutorError> {
         let Some((shared, name)) = self.shared.as_ref().zip(ImageName::parse(image)) else { return Ok(None) };
-        shared.container_reference(&name).await.map_err(|error| match error.is_temporary() {
-            true => ExecutorError::Transient { what: format!("could not look for the image {image}"), source: Some(Box::new(error)) },
-            false => ExecutorError::Rejected(chain(&error)),
-        })
+        shared.container_reference(&name, SearchKind::ForTask).await.map_err(|error| lookup_error(&name, error))
     }
 
-    async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {
+    pub(super) async fn pull(&self, client: &EngineClient, engine: &Engine, key: PullKey, has_copy: bool) -> PullResult {
         let pull = {
             let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
             pulls.retain(|_, state| match state {
@@ -198,7 +195,14 @@ impl ImagePuller {
     }
 }
 
-async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
+pub(super) fn lookup_error(image: &ImageName, error: ImageError) -> ExecutorError {
+    match error.is_temporary() {
+        true => ExecutorError::Transient { what: format!("could not look for the image {image}"), source: Some(Box::new(error)) },
+        false => ExecutorError::Rejected(chain(&error)),
+    }
+}
+
+pub(super) async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
     match engine.docker().inspect_image(image).await {
         Ok(_) => Ok(true),
         // The image is missing or its name is invalid. The creation of the container returns the engine's message.

@@ -351,7 +351,7 @@ mod tests {
         let read = async { executor.logs(&id, &follow).await.unwrap().count().await };
         let start = async {
             requested_rx.wait_for(|requested| *requested).await.unwrap();
-            executor.start(&id).await.unwrap();
+            executor.start(swarm_types::TaskId::from_random([1; 16]), &id).await.unwrap();
         };
         assert_eq!(tokio::join!(read, start).0, 1);
     }

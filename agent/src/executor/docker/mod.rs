@@ -16,6 +16,7 @@ mod image;
 mod logs;
 mod networks;
 mod node_local;
+mod restricted;
 mod service_account;
 mod socket_mounts;
 mod stand_ins;
@@ -30,7 +31,12 @@ use super::{
     LogChunks, TaskFile,
 };
 use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
-use crate::{Endpoint, images::Images, network::NetworkStatus, task_sockets::TaskSockets};
+use crate::{
+    Endpoint,
+    images::Images,
+    network::{NetworkStatus, Networks, TaskIsolation},
+    task_sockets::TaskSockets,
+};
 use bollard::{
     Docker,
     errors::Error as BollardError,
@@ -43,6 +49,7 @@ use bollard::{
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
 use driver_check::EngineDriver;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream::BoxStream};
+use restricted::images::{ConfirmedImages, RestrictedImage};
 use socket_mounts::ApiSockets;
 use std::{
     collections::{BTreeSet, HashMap},
@@ -99,6 +106,8 @@ pub struct DockerExecutor {
     network_lock: tokio::sync::Mutex<()>,
     live_restore: AtomicBool,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
+    isolation: OnceLock<TaskIsolation>,
+    confirmed_images: ConfirmedImages,
 }
 
 impl DockerExecutor {
@@ -121,6 +130,8 @@ impl DockerExecutor {
             network_lock: tokio::sync::Mutex::default(),
             live_restore: AtomicBool::new(false),
             network_status_rx: OnceLock::new(),
+            isolation: OnceLock::new(),
+            confirmed_images: ConfirmedImages::default(),
         })
     }
 
@@ -141,15 +152,17 @@ impl DockerExecutor {
         Self { task_sockets: Some(Arc::new(TaskSockets::new(directory))), ..self }
     }
 
-    /// Lets the executor fetch images from other nodes.
-    pub(crate) fn with_images(mut self, images: Option<Images>) -> Self {
+    /// Lets the executor fetch images from other nodes. The file `confirmations` lists the images that restricted stacks have pulled.
+    pub(crate) fn with_images(mut self, images: Option<Images>, confirmations: PathBuf) -> Self {
+        self.confirmed_images = ConfirmedImages::load(confirmations);
         self.images.shared = images;
         self
     }
 
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
-    pub fn watch_networks(&self, applied: watch::Receiver<NetworkStatus>) {
-        self.network_status_rx.get_or_init(|| applied);
+    pub fn watch_networks(&self, networks: &Networks) {
+        self.network_status_rx.get_or_init(|| networks.status());
+        self.isolation.get_or_init(|| networks.isolation.clone());
     }
 
     pub(crate) fn pull_metrics(&self) -> PullMetrics {
@@ -181,6 +194,7 @@ impl DockerExecutor {
     }
 
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
+        restricted::check_task(self, config).await?;
         self.check_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
         let engine = self.client.engine().await?;
@@ -188,6 +202,7 @@ impl DockerExecutor {
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
+        restricted::restrict_body(self, config, &mut body).await?;
         let mut files = self.file_mounts(config).await?;
         files.extend(service_account::socket_mount(self, config)?);
         if !files.is_empty() {
@@ -278,7 +293,10 @@ impl Executor for DockerExecutor {
     }
 
     fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
-        Box::pin(self.images.ensure(&self.client, config))
+        match &config.restriction {
+            Some(restriction) => Box::pin(async move { RestrictedImage::new(self, config, restriction)?.ensure().await }),
+            None => Box::pin(self.images.ensure(&self.client, config)),
+        }
     }
 
     fn image_progress(&self, config: &ContainerConfig) -> Option<String> {
@@ -291,10 +309,11 @@ impl Executor for DockerExecutor {
         }))
     }
 
-    fn start<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
+    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(throttled(&self.start_permits, async move {
             let engine = self.client.engine().await?;
             let docker = engine.slow_client(OPERATION_TIMEOUT);
+            let _permit = restricted::networks::permit_start(self, task, id).await?;
             let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(self.client.classify_error(&engine, error)))
@@ -446,7 +465,8 @@ async fn create_from_image(
     let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
     let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
     let created = docker.create_container(Some(options.clone()), body.clone()).await;
-    let copy = if is_missing(&created) { images.reference_of_copy(&config.spec.image).await? } else { None };
+    let copy =
+        if is_missing(&created) && config.restriction.is_none() { images.reference_of_copy(&config.spec.image).await? } else { None };
     let Some(copy) = copy else { return Ok(created) };
     let reference = body.image.replace(copy).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
@@ -511,73 +531,4 @@ async fn throttled<T>(semaphore: &Semaphore, work: impl Future<Output = T>) -> T
 mod stub_dockerd;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn not_every_conflict_is_about_the_name_of_a_container() {
-        let conflict = |message: &str| BollardError::DockerResponseServerError { status_code: 409, message: message.into() };
-        let taken = r#"Conflict. The container name "/web.1.x" is already in use by container "c0ffee". You have to remove (or rename) that container to be able to reuse that name."#;
-        assert!(is_name_taken(&conflict(taken)));
-        assert!(!is_name_taken(&conflict("create data: conflict: volume name must be unique")));
-    }
-
-    #[tokio::test]
-    async fn slow_stops_do_not_block_removals() {
-        let (requests_tx, mut requests_rx) = watch::channel(0);
-        let (dir, address) = stub_dockerd::engine(move |request| match request {
-            text if text.contains("/containers/slow/stop") => {
-                requests_tx.send_modify(|count| *count += 1);
-                (stub_dockerd::SILENT, String::new())
-            }
-            text if text.contains("/containers/") => (204, String::new()),
-            _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
-        });
-        let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
-        let slow = ContainerId::new("slow");
-        let other = ContainerId::new("other");
-        let stops = (0..CONCURRENT_STOPS_MAX).map(|_| executor.stop(&slow, Duration::from_secs(600)));
-        let others = async {
-            requests_rx.wait_for(|count| *count == CONCURRENT_STOPS_MAX).await.expect("the engine lives");
-            tokio::time::pause();
-            tokio::time::advance(PERMIT_HOLD_MAX).await;
-            tokio::time::resume();
-            timeout(PERMIT_HOLD_MAX, executor.remove(&other)).await
-        };
-        tokio::select! {
-            _ = futures_util::future::join_all(stops) => unreachable!("they never end"),
-            removed = others => removed.expect("does not wait for them").expect("is removed"),
-        }
-    }
-
-    #[test]
-    fn engine_events_are_converted() {
-        let task = TaskId::from_random([1; 16]);
-        let read = |action: &str, exit_code: Option<&str>| {
-            let mut attributes = json!({LABEL_TASK_ID: task});
-            if let Some(code) = exit_code {
-                attributes["exitCode"] = code.into();
-            }
-            let message = json!({"Type": "container", "Action": action, "Actor": {"ID": "c0ffee", "Attributes": attributes}});
-            container_event(&serde_json::from_value(message).expect("as the engine writes it")).map(|event| event.kind)
-        };
-        assert_eq!(read("start", None), Some(ContainerEventKind::Started));
-        assert_eq!(read("die", Some("137")), Some(ContainerEventKind::Died { exit_code: 137 }));
-        assert_eq!(read("health_status: unhealthy", None), Some(ContainerEventKind::Health));
-        assert_eq!(read("destroy", None), Some(ContainerEventKind::Removed));
-        assert_eq!(read("exec_start: true", None), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_hanging_operation_releases_its_permit() {
-        let semaphore = Semaphore::new(1);
-        let stuck = throttled(&semaphore, std::future::pending::<()>());
-        let other = throttled(&semaphore, std::future::ready(()));
-        tokio::select! {
-            biased;
-            () = stuck => unreachable!("it never ends"),
-            () = other => {}
-        }
-    }
-}
+mod tests;

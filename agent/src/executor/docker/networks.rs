@@ -10,6 +10,7 @@ use super::{
     container_state::is_task,
     create_body::{NetworkSetup, endpoints},
     node_local::{self, LABEL_OWNER},
+    restricted::networks::hostname_scope,
 };
 use crate::{
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
@@ -36,6 +37,8 @@ use swarm_types::NetworkId;
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Marks the engine networks that back cluster networks.
 const LABEL: &str = "com.docker.swarm.network";
+/// Marks a further engine network of a cluster network, which only the restricted stack in its value uses.
+const LABEL_STACK: &str = "com.docker.swarm.network.stack";
 
 impl DockerExecutor {
     /// Creates the engine networks and the `resolv.conf` that a container needs.
@@ -101,19 +104,22 @@ impl DockerExecutor {
         let _guard = self.network_lock.lock().await;
         let present = self.list_networks(engine).await?;
         for Attachment { network, name, internal, .. } in &config.attachments {
-            names.push(
-                self.ensure_one(engine, DesiredNetwork { id: *network, name, internal: *internal, node_local: None }, &present).await?,
-            );
+            let stack = hostname_scope(config, *network);
+            let desired = DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
+            names.push(self.ensure_one(engine, desired, &present).await?);
         }
         for (id, network) in config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?))) {
-            let desired = DesiredNetwork { id, name: &network.name, internal: network.internal, node_local: Some(network) };
+            let desired = DesiredNetwork { id, name: &network.name, internal: network.internal, node_local: Some(network), stack: None };
             names.push(self.ensure_one(engine, desired, &present).await?);
         }
         Ok(names)
     }
 
     async fn ensure_one(&self, engine: &Engine, desired: DesiredNetwork<'_>, present: &[Network]) -> Result<String, ExecutorError> {
-        let ours = present.iter().find(|network| self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id)));
+        let mut candidates = present
+            .iter()
+            .filter(|network| network.labels.as_ref().and_then(|labels| labels.get(LABEL_STACK)).map(String::as_str) == desired.stack);
+        let ours = candidates.find(|network| self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id)));
         match ours.and_then(|network| network.name.clone()) {
             Some(name) => Ok(name),
             None if desired.node_local.is_some() => {
@@ -141,7 +147,7 @@ impl DockerExecutor {
         present: &[Network],
     ) -> Result<String, ExecutorError> {
         let is_other = |network: &Network, id: &str| network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id);
-        if !present.iter().any(|network| is_other(network, "")) {
+        if desired.stack.is_none() && !present.iter().any(|network| is_other(network, "")) {
             let id = self.create_network(engine, &desired, desired.name).await?;
             // Another agent may have created the same name concurrently. The engine then resolves neither network by name.
             if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
@@ -150,7 +156,8 @@ impl DockerExecutor {
             engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
         // A local network, a removed cluster network or another agent has the name, so ours gets a unique suffix.
-        let name = format!("{}.{}.{}", desired.name, self.driver.name, desired.id);
+        let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
+        let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
         self.create_network(engine, &desired, &name).await?;
         Ok(name)
     }
@@ -168,6 +175,7 @@ impl DockerExecutor {
         (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
         request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
         request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
+        request.labels.get_or_insert_default().extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
         Ok(engine.docker().create_network(request).await.map_err(|error| self.client.classify_error(engine, error))?.id)
     }
 
@@ -255,8 +263,13 @@ impl EngineNetworks for DockerExecutor {
             let engine = self.client.engine().await?;
             let _guard = self.network_lock.lock().await;
             let present = self.list_networks(&engine).await?;
-            let desired =
-                DesiredNetwork { id: network.id, name: &network.name, internal: network.internal, node_local: network.node_local() };
+            let desired = DesiredNetwork {
+                id: network.id,
+                name: &network.name,
+                internal: network.internal,
+                node_local: network.node_local(),
+                stack: None,
+            };
             self.ensure_one(&engine, desired, &present).await
         })
     }
@@ -284,6 +297,8 @@ struct DesiredNetwork<'a> {
     id: NetworkId,
     name: &'a str,
     internal: bool,
+    /// See [`LABEL_STACK`].
+    stack: Option<&'a str>,
     node_local: Option<&'a swarm_types::Network>,
 }
 

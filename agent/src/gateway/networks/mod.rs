@@ -140,14 +140,17 @@ impl NetworkApi {
 
     /// Adds what only a node of the network knows: its own containers, its peers and, on request, the services.
     async fn with_node_details(&self, mut cluster: NetworkInspection, target: &Target) -> Result<NetworkInspection, ApiError> {
-        let backing = self.backing_networks().await?.listed.into_iter().find(|backing| backing.cluster_id == cluster.network.id);
-        if let Some(backing) = backing {
+        let mut backings = self.backing_networks().await?.listed;
+        backings.retain(|backing| backing.cluster_id == cluster.network.id);
+        let mut containers = Vec::new();
+        // A restricted stack may have a backing network of its own.
+        for backing in backings {
             cluster.network = backing.node_local.unwrap_or(cluster.network);
             // The list omits the attached containers.
             let response = self.engine.fetch(Method::GET, &target.at(format!("/networks/{}", backing.engine_id)), Bytes::new()).await?;
             let inspected: Value = parse_success(&response).unwrap_or_default();
-            let containers = inspected["Containers"].as_object().filter(|containers| !containers.is_empty());
-            cluster.network.containers = containers.map(|containers| containers.clone().into_iter().collect());
+            containers.extend(inspected["Containers"].as_object().cloned().unwrap_or_default());
+            cluster.network.containers = (!containers.is_empty()).then(|| containers.iter().cloned().collect());
         }
         let view = self.network_view();
         if let Some(table) = view.find_table(&cluster.network.id).filter(|_| cluster.network.driver == DRIVER_OVERLAY) {

@@ -46,6 +46,7 @@ impl FakeManagers {
         table.endpoints.extend(allocated.iter().map(|entry| (*entry.0, Arc::new(endpoint(entry)))));
         let view = NetworkView { tables: BTreeMap::from([(network(), Arc::new(table))]), ..NetworkView::default() };
         let member = MemberConfig {
+            tasks: Arc::default(),
             task_networks: [].into(),
             node: NodeId::from_random([1; 16]),
             generation: Generation::of(1),

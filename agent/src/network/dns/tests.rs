@@ -72,6 +72,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
 fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfig {
     let tables = tables.into_iter().map(|table| (table.network.id, Arc::new(table))).collect();
     MemberConfig {
+        tasks: Arc::default(),
         task_networks: [].into(),
         node: node(1),
         generation: Generation::of(1),
@@ -185,4 +186,18 @@ fn publishing_reuses_the_zones_of_unchanged_tables() {
     config_tx.send_replace(NetworkConfig::NoCluster);
     dns.publish(&config);
     assert_eq!(*dns.server.tables(), Tables::default());
+}
+
+#[test]
+fn a_guest_takes_no_name_of_another_service() {
+    let vips = vec![address("10.0.1.2")];
+    let with_guest = table(1, "net", 2, |table| {
+        let other = (**table.services.values().next().expect("a service")).clone();
+        let service = ServiceId::from_random([9; 16]);
+        table
+            .services
+            .insert(service, Arc::new(NetworkService { service, name: "shop_web".into(), vips: vips.clone(), is_guest: true, ..other }));
+    });
+    let entries = BTreeMap::from_iter(zone(&with_guest).entries());
+    assert_eq!((&entries["shop_web"], &entries["www"]), (&vips, &vec![address("10.0.1.11")]));
 }

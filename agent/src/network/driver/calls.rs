@@ -16,7 +16,7 @@ use crate::network::{
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_dataplane::task_mac;
-use swarm_types::NetworkId;
+use swarm_types::{NetworkId, TaskId};
 use tokio::sync::oneshot;
 
 /// Docker's endpoint option for the name of the interface in the container.
@@ -42,6 +42,9 @@ impl Driver {
         if let Some(address) = self.reused_address(call, network) {
             return Err(DriverError::AddressReused(address));
         }
+        if call.option(OPTION_TASK).and_then(|task| task.parse().ok()).is_some_and(|task| self.lacks_start_permit(task)) {
+            return Err(DriverError::RestrictedTask);
+        }
         let (attachment, _attach_guard) = match call.option(OPTION_CONTAINER) {
             Some(request) => self.attachments.attach(network, request).await.map(|(attachment, guard)| (Some(attachment), Some(guard)))?,
             None => (None, None),
@@ -52,6 +55,13 @@ impl Driver {
             self.attachments.request_report();
         }
         created
+    }
+
+    /// The packet filter does not know the new ports of a container that a client starts.
+    fn lacks_start_permit(&self, task: TaskId) -> bool {
+        let config = self.attachments.config();
+        config.member().and_then(|member| member.tasks.get(&task)).is_some_and(|task| task.restriction.is_some())
+            && !self.starts.contains(task)
     }
 
     /// A client may start the container of an ended task. That container must not take the link of the address's new holder.

@@ -15,6 +15,7 @@ use super::{
     attachments::{AttachError, Attachments},
     dataplane_loop::Request,
     dns::redirects::DnsRedirects,
+    isolation::TaskStarts,
 };
 use crate::error_chain::chain;
 use protocol::{ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response};
@@ -42,6 +43,8 @@ pub(in crate::network) enum DriverError {
     NoAddress,
     #[error("address already in use: the task of this container has ended, and another task has the address {0}")]
     AddressReused(std::net::IpAddr),
+    #[error("only the swarm agent starts a task of a restricted stack; restart its service instead")]
+    RestrictedTask,
     #[error(transparent)]
     Attach(#[from] AttachError),
     #[error("invalid hardware address {0:?}")]
@@ -67,7 +70,13 @@ impl DriverError {
         match self {
             Self::Attach(error) => !matches!(error, AttachError::InvalidOption(_) | AttachError::Refused(_)),
             Self::NoNetwork(_) | Self::NoEndpoint(_) | Self::Link(_) | Self::SaveState(_) | Self::Stopping => true,
-            Self::ForeignNetwork | Self::NoAddress | Self::AddressReused(_) | Self::Mac(_) | Self::Call(_) | Self::UnknownCall(_) => false,
+            Self::ForeignNetwork
+            | Self::RestrictedTask
+            | Self::NoAddress
+            | Self::AddressReused(_)
+            | Self::Mac(_)
+            | Self::Call(_)
+            | Self::UnknownCall(_) => false,
         }
     }
 }
@@ -79,6 +88,7 @@ pub(in crate::network) struct Driver {
     requests: mpsc::Sender<Request>,
     attachments: Arc<Attachments>,
     redirects: Arc<DnsRedirects>,
+    pub(in crate::network) starts: TaskStarts,
     /// The endpoints that existed at `Plugin.Activate`, which dockerd calls once per process.
     endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,
 }
@@ -94,7 +104,7 @@ impl Driver {
         attachments: Arc<Attachments>,
         redirects: Arc<DnsRedirects>,
     ) -> Self {
-        Self { state, requests, attachments, redirects, endpoints_at_activation: Arc::default() }
+        Self { state, requests, attachments, redirects, starts: TaskStarts::default(), endpoints_at_activation: Arc::default() }
     }
 
     /// Locks the state. The guard must not be held across an await.

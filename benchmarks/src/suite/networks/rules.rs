@@ -92,6 +92,7 @@ fn desired(without: bool) -> Result<DesiredState> {
         services: (0..SERVICES).map(|service| (address(1000 + service), behind(service))).collect(),
     };
     Ok(DesiredState {
+        checks_ingress_sources: false,
         node: 1,
         vtep: Ipv4Addr::new(192, 0, 2, 1).into(),
         data_port: 4789,

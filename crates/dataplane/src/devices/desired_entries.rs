@@ -140,7 +140,16 @@ mod tests {
         };
         let vtep = |last: u8| IpAddr::from([192, 0, 2, last]);
         let nodes = BTreeMap::from([(2, Peer { vtep: vtep(2) })]);
-        let desired = DesiredState { node: 1, vtep: vtep(1), data_port: 4789, nodes, networks: BTreeMap::new(), mesh: None, tunnel: None };
+        let desired = DesiredState {
+            node: 1,
+            vtep: vtep(1),
+            data_port: 4789,
+            nodes,
+            networks: BTreeMap::new(),
+            mesh: None,
+            tunnel: None,
+            checks_ingress_sources: false,
+        };
         let entries = in_network(&desired, &network, &links, &[]);
         assert_eq!(entries[&Key::Route(MAIN, ipv6.into(), 128)], Value::Link(4));
         assert_eq!(entries[&Key::Route(MAIN, old.into(), 32)], Value::Via(node_hop(2, Family::V4), 2));

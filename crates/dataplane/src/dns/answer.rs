@@ -144,7 +144,12 @@ fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max:
 
 /// Tries the full name in each zone, then the name without the zone's suffix.
 fn find<'a>(zones: impl Iterator<Item = &'a Zone> + Clone, name: &str) -> Option<&'a [IpAddr]> {
-    zones.clone().find_map(|zone| zone.find(name)).or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
+    zones
+        .clone()
+        .filter(|zone| !zone.is_guest_name(name))
+        .chain(zones.clone())
+        .find_map(|zone| zone.find(name))
+        .or_else(|| zones.clone().find_map(|zone| zone.find(zone.strip_zone(name)?)))
 }
 
 fn decide_forward(tables: &Tables, client: &Client, request: &Message, transport: Transport) -> Decision {

@@ -1,6 +1,6 @@
 //! The DNS server's data: the names in each network, and the clients that may query them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ pub struct Zone {
     addresses: HashMap<Box<str>, Vec<IpAddr>>,
     /// The names for reverse lookups, in their original case.
     owners: HashMap<IpAddr, Box<str>>,
+    /// The keys of `addresses` that yield to the same name in another zone.
+    guest_names: HashSet<Box<str>>,
 }
 
 impl Zone {
@@ -44,6 +46,21 @@ impl Zone {
                 self.add_reverse(name, addresses);
             }
         }
+    }
+
+    /// Adds those names of `guests` that this zone lacks. They resolve only for a client that finds them in no other zone.
+    pub fn add_guests(&mut self, guests: Self) {
+        self.owners.extend(guests.owners);
+        for (name, addresses) in guests.addresses {
+            if !self.addresses.contains_key(&name) {
+                self.guest_names.insert(name.clone());
+                self.addresses.insert(name, addresses);
+            }
+        }
+    }
+
+    pub(crate) fn is_guest_name(&self, name: &str) -> bool {
+        self.guest_names.contains(name)
     }
 
     /// A shared name resolves to the addresses of all its owners.

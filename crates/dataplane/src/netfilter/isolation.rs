@@ -58,7 +58,7 @@ impl Isolation {
         self.settings = None;
         let mut previous = std::mem::take(&mut self.tables);
         let settings = Settings::of(desired);
-        let bridges = Bridges::classify(&Kernel::with_connection(async |kernel| observe_devices(kernel, settings.vtep).await)?);
+        let bridges = Bridges::observe(Some(settings.vtep))?;
         let with_previous = |family: &Family| {
             let position = previous.iter().position(|loaded| loaded.table.family == *family);
             (table(prefix, *family, settings.data_port, &bridges), position.map(|position| previous.swap_remove(position)))
@@ -88,7 +88,7 @@ struct HostDevice {
 
 /// The exceptions to [`ENGINE_BRIDGES`].
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Bridges {
+pub(super) struct Bridges {
     /// Devices that match a pattern but lead to other machines, such as `br-lan`.
     external: Vec<String>,
     /// Bridges of containers that match no pattern.
@@ -96,6 +96,17 @@ struct Bridges {
 }
 
 impl Bridges {
+    pub(super) fn observe(vtep: Option<IpAddr>) -> Result<Self, Error> {
+        Ok(Self::classify(&Kernel::with_connection(async |kernel| observe_devices(kernel, vtep).await)?))
+    }
+
+    /// Returns the last rules of a chain. They drop a packet if the expression `device` names a bridge of containers.
+    pub(super) fn drop_rules(&self, device: &str) -> Vec<String> {
+        let external = self.external.iter().map(|name| format!("{device} \"{name}\" return"));
+        let containers = ENGINE_BRIDGES.into_iter().chain(self.renamed.iter().map(String::as_str));
+        external.chain(containers.map(|name| format!("{device} \"{name}\" drop"))).collect()
+    }
+
     fn classify(devices: &[HostDevice]) -> Self {
         let mut bridges = Self::default();
         // Other characters would need escaping in a rule.
@@ -112,9 +123,9 @@ impl Bridges {
     }
 }
 
-async fn observe_devices(kernel: &Kernel, vtep: IpAddr) -> Result<Vec<HostDevice>, Error> {
+async fn observe_devices(kernel: &Kernel, vtep: Option<IpAddr>) -> Result<Vec<HostDevice>, Error> {
     let links: Vec<LinkMessage> = kernel.handle.link().get().execute().try_collect().await.map_err(Error::netlink("list devices"))?;
-    let underlay = kernel.device_with(vtep).await?;
+    let underlay = if let Some(vtep) = vtep { kernel.device_with(vtep).await? } else { None };
     let is_kind = |link: &LinkMessage, kind: InfoKind| {
         let kind = LinkInfo::Kind(kind);
         link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::LinkInfo(infos) if infos.contains(&kind)))
@@ -135,11 +146,7 @@ fn table(prefix: Prefix, family: Family, data_port: u16, bridges: &Bridges) -> T
     let engine = ENGINE_BRIDGES.map(str::to_owned);
     let containers = [&engine[..], &bridges.renamed].concat();
     let mut base = String::new();
-    let senders = [
-        vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")],
-        rules("iifname", &bridges.external, "return"),
-        rules("iifname", &containers, "drop"),
-    ];
+    let senders = [vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")], bridges.drop_rules("iifname")];
     block(&mut base, "chain senders", &senders.concat());
     // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass the forward hook.
     let receivers =

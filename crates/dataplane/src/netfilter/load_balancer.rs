@@ -262,6 +262,10 @@ fn reply_steering(base: &mut String, desired: &DesiredState, ingress: &Network, 
         format!("iifgroup {VXLAN_GROUP} {family} daddr != {} {family} daddr != {} drop", here.0, here.1),
     ];
     raw.extend(zones);
+    if desired.checks_ingress_sources {
+        let is_routed = if family == Family::V6 { "ip6 saddr != fe80::/10" } else { "" };
+        raw.push(format!("iifgroup 0 {is_routed} fib saddr . iif oif 0 drop"));
+    }
     block(base, "chain part", &raw);
     block(
         base,
@@ -370,7 +374,7 @@ fn type_of(family: Family) -> &'static str {
     }
 }
 
-fn with_elements(kind: &str, elements: &[String]) -> Vec<String> {
+pub(super) fn with_elements(kind: &str, elements: &[String]) -> Vec<String> {
     let mut lines = vec![format!("{kind};")];
     if !elements.is_empty() {
         lines.push(format!("elements = {{ {} }}", elements.join(", ")));

@@ -8,3 +8,4 @@ pub(crate) mod nf_tables;
 pub(crate) mod nft;
 pub(crate) mod port_counters;
 pub(crate) mod table_loader;
+pub(crate) mod task_filter;

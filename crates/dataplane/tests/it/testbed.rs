@@ -174,6 +174,7 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
         networks: BTreeMap::from([(NET.to_owned(), network)]),
         mesh: None,
         tunnel: None,
+        checks_ingress_sources: false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keeps the addresses and the published ports of all hosts current. The nodes need them to isolate the tasks of restricted stacks.
 
-use crate::proxy::runs_on;
+use crate::{dispatcher::restrictions::changes_restriction, proxy::runs_on};
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 use swarm_protocol::{
     proxy::patch_map,
@@ -18,7 +18,7 @@ pub(super) fn build_hosts(state: &State) -> HostTable {
 
 /// Returns the table after the entry with these events, or `None` if it is unchanged.
 pub(super) fn update_hosts(hosts: &HostTable, state: &State, events: &[Event]) -> Option<HostTable> {
-    if events.iter().any(|event| matches!(event.key, Key::Cluster | Key::StackPolicy(_))) {
+    if events.iter().any(|event| event.key == Key::Cluster || changes_restriction(event)) {
         return Some(build_hosts(state)).filter(|rebuilt| rebuilt != hosts);
     }
     if hosts.is_empty() {

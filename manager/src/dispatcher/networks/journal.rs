@@ -9,7 +9,10 @@ use super::{
     host_table::{build_hosts, update_hosts},
     proxy_table::{PROXY_NETWORK, ProxyTable},
 };
-use crate::{dispatcher::networks, store::Committed};
+use crate::{
+    dispatcher::{networks, restrictions::changes_restriction},
+    store::Committed,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
@@ -84,7 +87,8 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
     for event in &committed.events {
         match event.key {
             // A bind that one stack may write to concerns the tasks of all restricted stacks.
-            Key::Cluster | Key::StackPolicy(_) => return None,
+            Key::StackPolicy(_) if changes_restriction(event) => return None,
+            Key::Cluster => return None,
             Key::Service(id) if changes_stack(event) => nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id)),
             Key::Node(id) => {
                 let addr = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());
@@ -107,7 +111,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             }
             // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
             Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::AuditRecord => {}
-            Key::Service(_) | Key::Spec(_) => {}
+            Key::Service(_) | Key::Spec(_) | Key::StackPolicy(_) => {}
         }
     }
     nodes.dedup();

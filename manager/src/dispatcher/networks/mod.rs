@@ -6,7 +6,7 @@ pub(super) mod journal;
 pub(super) mod proxy_table;
 mod task_aliases;
 
-use super::restrictions::{guest_stack, resolvable_names};
+use super::restrictions::{guest_stack, resolvable_names, restricting_policy};
 use crate::store::Committed;
 use proxy_table::PROXY_NETWORK;
 use std::{
@@ -117,10 +117,7 @@ impl ChangedRows {
 }
 
 fn restricted_stack(object: Option<&Object>) -> Option<&str> {
-    match object? {
-        Object::StackPolicy(policy) if policy.restricted => Some(&policy.name),
-        _ => None,
-    }
+    restricting_policy(object).map(|policy| policy.name.as_str())
 }
 
 fn changes_stack(event: &Event) -> bool {

@@ -13,6 +13,8 @@ const API_NEW: ApiVersion = ApiVersion::new(1, 53);
 fn config(spec: ContainerSpec) -> ContainerConfig {
     let task_id = TaskId::from_random([1; 16]);
     ContainerConfig {
+        stack: None,
+        restriction: None,
         task_id,
         node_id: NodeId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),

@@ -1,0 +1,195 @@
+//! Chooses the image of a restricted task: a copy that its stack may use, or else the digest that the registry confirms.
+//!
+//! Invariants:
+//! - The task pulls only by digest, so it moves no tag.
+//! - A copy comes before the registry, where a stranger may own the name.
+//! - The agent asks the registry itself, because the engine may answer a pull by digest from its cache.
+
+use super::grant_hint;
+use crate::{
+    backend,
+    blocking::run_blocking,
+    chain,
+    executor::{
+        ContainerConfig, DockerExecutor, ExecutorError, PullFailure,
+        docker::image::{PullError, has_copy, lookup_error},
+    },
+};
+use bytes::Bytes;
+use http::{Request, header};
+use http_body_util::Empty;
+use serde::{Deserialize, Serialize};
+use std::{path::PathBuf, time::Duration};
+use swarm_files::{Durability, FileMode, replace_file};
+use swarm_protocol::{
+    headers::REGISTRY_AUTH,
+    images::{FindImageRequest, ImageName, SearchKind},
+    restriction::{Restriction, may_use_image_copy},
+};
+use swarm_types::{RegistryAuth, access::GrantKind, distribution::Distribution};
+use tokio::{sync::Mutex, time::timeout};
+
+/// An unreachable registry delays a task with a confirmed image by this time.
+const TIMEOUT_WITH_IMAGE: Duration = Duration::from_secs(5);
+const TIMEOUT_WITHOUT_IMAGE: Duration = Duration::from_secs(60);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The oldest confirmation is dropped, and its image then needs the registry again.
+const CONFIRMATIONS_MAX: usize = 1024;
+
+/// The images that registries have given to restricted stacks on this node.
+#[derive(Default)]
+pub(crate) struct ConfirmedImages {
+    path: Option<PathBuf>,
+    /// The oldest first. The lock also orders the writes of the file.
+    entries: Mutex<Vec<Confirmation>>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Confirmation {
+    stack: String,
+    name: ImageName,
+    pinned: ImageName,
+}
+
+impl ConfirmedImages {
+    /// The file is a cache, so an unreadable one counts as empty.
+    pub(crate) fn load(path: PathBuf) -> Self {
+        let entries = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        Self { path: Some(path), entries: Mutex::new(entries) }
+    }
+
+    async fn get(&self, stack: &str, name: &ImageName) -> Option<String> {
+        self.entries.lock().await.iter().find(|entry| entry.stack == stack && entry.name == *name).map(|entry| entry.pinned.to_string())
+    }
+
+    async fn insert(&self, new: Confirmation) {
+        let mut entries = self.entries.lock().await;
+        if entries.contains(&new) {
+            return;
+        }
+        entries.retain(|entry| entry.stack != new.stack || entry.name != new.name);
+        if entries.len() >= CONFIRMATIONS_MAX {
+            entries.remove(0);
+        }
+        entries.push(new);
+        let Some(path) = self.path.clone() else { return };
+        let content = serde_json::to_vec(&*entries).expect("the entries are plain JSON");
+        if let Err(error) = run_blocking(move || replace_file(&path, &content, FileMode::Private, Durability::Unsynced)).await {
+            tracing::warn!(%error, "could not save the confirmed images; after a restart of the agent they need their registries");
+        }
+    }
+}
+
+pub(crate) struct RestrictedImage<'a> {
+    executor: &'a DockerExecutor,
+    config: &'a ContainerConfig,
+    stack: &'a str,
+    name: ImageName,
+    may_use_copy: bool,
+}
+
+impl<'a> RestrictedImage<'a> {
+    pub(crate) fn new(
+        executor: &'a DockerExecutor,
+        config: &'a ContainerConfig,
+        restriction: &'a Restriction,
+    ) -> Result<Self, ExecutorError> {
+        let Restriction { stack, grants, .. } = restriction;
+        let image = &config.spec.image;
+        let unnamed = || {
+            ExecutorError::Rejected(format!("invalid image {image}: a restricted stack needs a repository with a tag or a SHA-256 digest"))
+        };
+        let name = ImageName::parse(image).ok_or_else(unnamed)?;
+        Ok(Self { executor, config, stack, may_use_copy: may_use_image_copy(stack, grants, &name), name })
+    }
+
+    /// Returns the reason of a failed pull, which matters only if [`Self::reference`] finds no image.
+    pub(crate) async fn ensure(&self) -> Result<Option<PullFailure>, ExecutorError> {
+        let mut fetch_error = None;
+        if let Some(shared) = self.executor.images.shared.as_ref().filter(|_| self.may_use_copy) {
+            if shared.has_name(&self.name).await.map_err(|error| lookup_error(&self.name, error))? {
+                return Ok(None);
+            }
+            match shared.ensure(&FindImageRequest::new(&self.name, SearchKind::ForRestrictedTask)).await {
+                Ok(true) => return Ok(None),
+                Ok(false) => {}
+                Err(error) if error.is_temporary() && self.confirmed().await?.is_none() => return Err(lookup_error(&self.name, error)),
+                Err(error) => fetch_error = Some(chain(&error)),
+            }
+        }
+        let has_image = self.confirmed().await?.is_some();
+        if has_image && (self.name.digest().is_some() || self.config.prefer_offline_image) {
+            return Ok(None);
+        }
+        let failure = match self.pull(if has_image { TIMEOUT_WITH_IMAGE } else { TIMEOUT_WITHOUT_IMAGE }).await? {
+            Ok(()) => return Ok(None),
+            Err(PullError::EngineLost(error)) => return Err(ExecutorError::Transient { what: error.to_string(), source: None }),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(task = %self.config.task_id, image = %self.name, error = failure, has_image, "image cannot be pulled");
+        Ok(Some(fetch_error.into_iter().fold(PullFailure::new(failure), PullFailure::with_cause)))
+    }
+
+    /// Returns the reference for the container. The error does not reveal whether the node has a foreign image of that name.
+    pub(crate) async fn reference(&self) -> Result<String, ExecutorError> {
+        let name = &self.name;
+        if let Some(shared) = self.executor.images.shared.as_ref().filter(|_| self.may_use_copy) {
+            if shared.has_name(name).await.map_err(|error| lookup_error(name, error))? {
+                return Ok(name.to_string());
+            }
+            if let Some(copy) =
+                shared.container_reference(name, SearchKind::ForRestrictedTask).await.map_err(|error| lookup_error(name, error))?
+            {
+                return Ok(copy);
+            }
+        }
+        self.confirmed().await?.ok_or_else(|| {
+            let hint = grant_hint(self.stack, GrantKind::Image, name.repository());
+            let rule = if self.may_use_copy { String::new() } else { format!("; the stack may not use a node's copy; {hint}") };
+            ExecutorError::NoImage(format!("No such image: {name}{rule}"))
+        })
+    }
+
+    /// Returns the reference of the last confirmation, if the engine still has that image.
+    async fn confirmed(&self) -> Result<Option<String>, ExecutorError> {
+        let client = &self.executor.client;
+        let Some(pinned) = self.executor.confirmed_images.get(self.stack, &self.name).await else { return Ok(None) };
+        Ok(has_copy(client, &client.engine().await?, &pinned).await?.then_some(pinned))
+    }
+
+    /// The inner result is the registry's.
+    async fn pull(&self, time_limit: Duration) -> Result<Result<(), PullError>, ExecutorError> {
+        let DockerExecutor { client, images, confirmed_images, .. } = self.executor;
+        let engine = client.engine().await?;
+        let auth = &self.config.registry_auth;
+        let Ok(response) = timeout(time_limit, self.query_registry(auth.as_deref())).await else {
+            return Ok(Err(PullError::Stalled(time_limit)));
+        };
+        let response = response.map_err(|error| client.connection_lost(&engine, error))?;
+        let distribution = serde_json::from_slice::<Distribution>(&response.body).ok().filter(|_| response.status.is_success());
+        let pinned = distribution.and_then(|it| ImageName::parse(&format!("{}@{}", self.name.repository(), it.descriptor.digest)));
+        let Some(pinned) = pinned else { return Ok(Err(PullError::Rejected(response.error_message()))) };
+        let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
+        if !has_copy(client, &engine, &pinned.to_string()).await?
+            && let Err(error) = images.pull(client, &engine, (pinned.to_string(), auth.clone()), false).await
+        {
+            return Ok(Err(error));
+        }
+        confirmed_images.insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned }).await;
+        Ok(Ok(()))
+    }
+
+    async fn query_registry(
+        &self,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<backend::BufferedResponse, Box<dyn std::error::Error + Send + Sync>> {
+        let endpoint = self.executor.client.endpoint()?;
+        let mut request = Request::get(format!("/distribution/{}/json", self.name)).header(header::HOST, "docker");
+        if let Some(auth) = auth {
+            request = request.header(REGISTRY_AUTH, auth.header());
+        }
+        let request = request.body(Empty::<Bytes>::new())?;
+        let response = backend::send(&endpoint, request).await?;
+        Ok(backend::collect(&endpoint, response, RESPONSE_BYTES_MAX).await?)
+    }
+}

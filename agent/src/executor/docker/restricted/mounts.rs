@@ -1,0 +1,160 @@
+//! Checks that the source of a bind is the path that it names, and that a volume belongs to the stack that mounts it.
+
+use super::grant_hint;
+use crate::{
+    blocking::run_blocking,
+    executor::{ContainerConfig, DockerExecutor, ExecutorError},
+};
+use bollard::models::{Volume, VolumeCreateRequest};
+use std::{
+    io::ErrorKind,
+    path::{Component, Path},
+};
+use swarm_protocol::restriction::{Restriction, has_stack_prefix};
+use swarm_types::{
+    Labels, Mount, MountType,
+    access::{GrantKind, stack_of},
+};
+
+/// Names the restricted stack that has created a volume.
+const LABEL_OWNER: &str = "com.docker.swarm.volume.owner";
+const LOCAL_DRIVER: &str = "local";
+
+/// Also creates the stack's volumes. The engine responds to that with the existing volume, so no other stack can come in between.
+pub(crate) async fn ensure_mounts(executor: &DockerExecutor, config: &ContainerConfig) -> Result<(), ExecutorError> {
+    for mount in &config.spec.mounts {
+        if let Some(restriction) = config.restriction.clone().filter(|_| mount.kind == MountType::Bind) {
+            let source = mount.source.clone();
+            let checked = run_blocking(move || check_bind(Path::new(&source), &restriction)).await;
+            checked.map_err(|reason| ExecutorError::Rejected(format!("invalid bind mount source {}: {reason}", mount.source)))?;
+        }
+        if let Some(claim) = VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref()) {
+            let engine = executor.client.engine().await?;
+            let volume = engine.docker().create_volume(claim.request.clone()).await;
+            claim.check(&volume.map_err(|error| executor.client.classify_error(&engine, error))?).map_err(ExecutorError::Rejected)?;
+        }
+    }
+    Ok(())
+}
+
+/// The engine resolves the path again at the start and for each `docker cp`. So no restricted task may be able to change it. Blocks.
+fn check_bind(source: &Path, restriction: &Restriction) -> Result<(), String> {
+    if source.components().any(|component| component == Component::ParentDir) {
+        return Err("a restricted stack cannot use `..`".to_owned());
+    }
+    if let Some(parent) = restriction.writable_binds.iter().map(Path::new).find(|parent| source.starts_with(parent) && source != *parent) {
+        return Err(format!("a restricted stack may write to {}, and could replace the source with a symbolic link", parent.display()));
+    }
+    // With a slash at its end, a path names the target of its link.
+    for path in source.components().as_path().ancestors() {
+        match path.symlink_metadata() {
+            Ok(metadata) if metadata.is_symlink() => {
+                let real = source.canonicalize().map(|real| format!("; the real path is {}", real.display())).unwrap_or_default();
+                return Err(format!("{} is a symbolic link, which a restricted stack cannot follow{real}", path.display()));
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.to_string()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A volume that a stack takes for its own because of its name.
+struct VolumeClaim<'a> {
+    stack: &'a str,
+    is_restricted: bool,
+    request: VolumeCreateRequest,
+}
+
+impl<'a> VolumeClaim<'a> {
+    /// Returns `None` if the mount needs no check. Admission decides on the names without the stack's prefix.
+    fn of(mount: &Mount, stack: Option<&'a str>, restriction: Option<&'a Restriction>) -> Option<Self> {
+        let stack = match restriction {
+            Some(restriction) if restriction.grants.has(GrantKind::Volume, &mount.source) => return None,
+            Some(restriction) => &restriction.stack,
+            // Only the volumes of a stack such as `shop_x` have names that a restricted stack may use.
+            None => stack.filter(|stack| stack.contains('_'))?,
+        };
+        if mount.kind != MountType::Volume || !has_stack_prefix(stack, &mount.source) {
+            return None;
+        }
+        let options = mount.volume_options.clone().unwrap_or_default();
+        let driver = options.driver_config.unwrap_or_default();
+        let owner = restriction.map(|_| (LABEL_OWNER.to_owned(), stack.to_owned()));
+        let request = VolumeCreateRequest {
+            name: Some(mount.source.clone()),
+            driver: Some(driver.name).filter(|name| !name.is_empty()),
+            driver_opts: Some(driver.options.into_iter().collect()),
+            labels: Some(options.labels.into_iter().chain(owner).collect()),
+            ..VolumeCreateRequest::default()
+        };
+        Some(Self { stack, is_restricted: restriction.is_some(), request })
+    }
+
+    fn check(&self, Volume { name, labels, driver, options, .. }: &Volume) -> Result<(), String> {
+        let labels = Labels::from_iter(labels.clone());
+        let creator = labels.get(LABEL_OWNER).map(String::as_str);
+        if !self.is_restricted {
+            let other = creator.filter(|creator| *creator != self.stack);
+            return other.map_or(Ok(()), |other| {
+                Err(format!("volume {name} belongs to the restricted stack {other}; remove it or use another name"))
+            });
+        }
+        let has_requested_driver = driver == self.request.driver.as_deref().unwrap_or(LOCAL_DRIVER)
+            && (options.is_empty() || Some(options) == self.request.driver_opts.as_ref());
+        // A volume from before the restriction has only the label of `stack deploy`.
+        let reason = match creator.or(stack_of(&labels)) {
+            Some(owner) if owner == self.stack && has_requested_driver => return Ok(()),
+            Some(owner) if owner == self.stack => "has a driver or driver options that the service does not set",
+            _ => "exists on this node and does not belong to the stack",
+        };
+        Err(format!("volume {name} {reason}; {}", grant_hint(self.stack, GrantKind::Volume, name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_types::access::{Grant, Grants};
+
+    #[test]
+    fn a_bind_follows_no_link_and_has_no_writable_parent() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        std::fs::create_dir_all(root.join("real/inner")).unwrap();
+        std::os::unix::fs::symlink("real", root.join("link")).unwrap();
+        let restriction = Restriction { writable_binds: [root.join("data").display().to_string()].into(), ..Restriction::default() };
+        let check = |path| check_bind(&root.join(path), &restriction);
+        for path in ["real/inner", "real/missing", "data", "data/", "database"] {
+            assert_eq!(check(path), Ok(()), "{path}");
+        }
+        for path in ["link", "link/", "link/.", "link/missing", "real/../real", "data/inner"] {
+            assert!(check(path).is_err(), "{path}");
+        }
+        assert!(check("link/inner").unwrap_err().ends_with(&format!("the real path is {}/real/inner", root.display())));
+    }
+
+    #[test]
+    fn a_stack_gets_only_its_own_and_granted_volumes() {
+        const NAMESPACE: &str = "com.docker.stack.namespace";
+        let grants = Grants([Grant::new(GrantKind::Volume, "shop_granted")].into());
+        let shop = Restriction { stack: "shop".into(), grants, ..Restriction::default() };
+        for (stack, name, (key, owner), has_options, is_allowed) in [
+            ("shop", "shop_db", (LABEL_OWNER, "shop"), false, true),
+            ("shop", "shop_db", (NAMESPACE, "shop"), false, true),
+            ("shop", "shop_db", (NAMESPACE, "shop"), true, false),
+            ("shop", "shop_db", ("other", "shop"), false, false),
+            ("shop", "shop_x_db", (NAMESPACE, "shop_x"), false, false),
+            ("shop", "shop_granted", ("other", ""), true, true),
+            ("shop_x", "shop_x_db", (LABEL_OWNER, "shop"), false, false),
+            ("shop_x", "shop_x_db", ("other", ""), true, true),
+            ("backup", "shop_db", (LABEL_OWNER, "shop"), false, true),
+        ] {
+            let mount = Mount { kind: MountType::Volume, source: name.into(), ..Mount::default() };
+            let options = has_options.then(|| ("type".into(), "tmpfs".into())).into_iter().collect();
+            let volume = Volume { driver: LOCAL_DRIVER.into(), labels: [(key.into(), owner.into())].into(), options, ..Volume::default() };
+            let claim = VolumeClaim::of(&mount, Some(stack), (stack == "shop").then_some(&shop));
+            assert_eq!(claim.is_none_or(|claim| claim.check(&volume).is_ok()), is_allowed, "{stack} {name} {key} {has_options}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+use super::*;
+use serde_json::json;
+
+#[test]
+fn not_every_conflict_is_about_the_name_of_a_container() {
+    let conflict = |message: &str| BollardError::DockerResponseServerError { status_code: 409, message: message.into() };
+    let taken = r#"Conflict. The container name "/web.1.x" is already in use by container "c0ffee". You have to remove (or rename) that container to be able to reuse that name."#;
+    assert!(is_name_taken(&conflict(taken)));
+    assert!(!is_name_taken(&conflict("create data: conflict: volume name must be unique")));
+}
+
+#[tokio::test]
+async fn slow_stops_do_not_block_removals() {
+    let (requests_tx, mut requests_rx) = watch::channel(0);
+    let (dir, address) = stub_dockerd::engine(move |request| match request {
+        text if text.contains("/containers/slow/stop") => {
+            requests_tx.send_modify(|count| *count += 1);
+            (stub_dockerd::SILENT, String::new())
+        }
+        text if text.contains("/containers/") => (204, String::new()),
+        _ => (200, r#"{"ApiVersion":"1.41"}"#.to_owned()),
+    });
+    let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
+    let slow = ContainerId::new("slow");
+    let other = ContainerId::new("other");
+    let stops = (0..CONCURRENT_STOPS_MAX).map(|_| executor.stop(&slow, Duration::from_secs(600)));
+    let others = async {
+        requests_rx.wait_for(|count| *count == CONCURRENT_STOPS_MAX).await.expect("the engine lives");
+        tokio::time::pause();
+        tokio::time::advance(PERMIT_HOLD_MAX).await;
+        tokio::time::resume();
+        timeout(PERMIT_HOLD_MAX, executor.remove(&other)).await
+    };
+    tokio::select! {
+        _ = futures_util::future::join_all(stops) => unreachable!("they never end"),
+        removed = others => removed.expect("does not wait for them").expect("is removed"),
+    }
+}
+
+#[test]
+fn engine_events_are_converted() {
+    let task = TaskId::from_random([1; 16]);
+    let read = |action: &str, exit_code: Option<&str>| {
+        let mut attributes = json!({LABEL_TASK_ID: task});
+        if let Some(code) = exit_code {
+            attributes["exitCode"] = code.into();
+        }
+        let message = json!({"Type": "container", "Action": action, "Actor": {"ID": "c0ffee", "Attributes": attributes}});
+        container_event(&serde_json::from_value(message).expect("as the engine writes it")).map(|event| event.kind)
+    };
+    assert_eq!(read("start", None), Some(ContainerEventKind::Started));
+    assert_eq!(read("die", Some("137")), Some(ContainerEventKind::Died { exit_code: 137 }));
+    assert_eq!(read("health_status: unhealthy", None), Some(ContainerEventKind::Health));
+    assert_eq!(read("destroy", None), Some(ContainerEventKind::Removed));
+    assert_eq!(read("exec_start: true", None), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_operation_releases_its_permit() {
+    let semaphore = Semaphore::new(1);
+    let stuck = throttled(&semaphore, std::future::pending::<()>());
+    let other = throttled(&semaphore, std::future::ready(()));
+    tokio::select! {
+        biased;
+        () = stuck => unreachable!("it never ends"),
+        () = other => {}
+    }
+}
