@@ -3,6 +3,7 @@
 //! The API port is on. Each check has its own users and stacks, and removes its services.
 
 mod deploying;
+mod isolation;
 mod policies;
 mod roles;
 mod shell;
@@ -19,6 +20,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a token deploys through a follower", deploying::token_deploys_through_a_follower),
     ("docker-py and dockerode deploy", deploying::libraries_deploy),
     ("a viewer and an operator stay within their roles", roles::viewer_and_operator_are_limited),
+    ("the nodes isolate a restricted stack", isolation::nodes_isolate_a_stack),
     ("a foreign stack is invisible", roles::foreign_stack_is_invisible),
     ("a removal and a rotation end open streams", roles::revocation_ends_streams),
     ("the command in a refusal makes the deploy pass", policies::printed_command_grants),
