@@ -13,6 +13,7 @@ mod nodes;
 mod payloads;
 mod proxy_admission;
 mod services;
+mod stacks;
 mod swarm;
 mod tasks;
 

@@ -3,7 +3,10 @@
 use super::*;
 use std::time::UNIX_EPOCH;
 use swarm_pki::ServerCertificate;
-use swarm_types::{CERTIFICATE_LABEL, PayloadSpec, Secret, SecretId};
+use swarm_types::{
+    CERTIFICATE_LABEL, PayloadSpec, STACK_LABEL, Secret, SecretId, StackPolicyId,
+    access::{Grant, GrantKind, StackPolicy},
+};
 
 /// The certificate is valid for 90 days from `day` on.
 fn add_secret(world: &mut World, name: &str, host: &str, day: u32) {
@@ -126,4 +129,21 @@ fn a_route_shows_the_refusal_that_a_node_reports() {
     world.commit(vec![Change::update(Object::Node(node.into()))]);
     let shows_refusal = |host| world.route(host).problems.iter().any(|problem| problem.message.contains("no task listens"));
     assert_eq!([SHOP, "other.example.com"].map(shows_refusal), [true, false]);
+}
+
+#[test]
+fn the_secret_of_a_restricted_stack_serves_only_granted_hosts() {
+    let mut world = World::with_routes("a.lan,b.lan");
+    let mut policy = StackPolicy { restricted: true, ..StackPolicy::new(StackPolicyId::from_random([1; 16]), "shop") };
+    policy.grants.0.insert(Grant::new(GrantKind::Host, "a.lan"));
+    for host in ["a.lan", "b.lan"] {
+        add_secret(&mut world, host, host, 0);
+        let mut secret = Secret::clone(world.state.secret_named(host).unwrap());
+        secret.spec.labels.insert(STACK_LABEL.into(), "shop".into());
+        world.commit(vec![Change::update(Object::Secret(secret.into()))]);
+    }
+    world.run(MINUTE, &ISSUED);
+    world.commit(vec![Change::create(Object::StackPolicy(policy.into()))]);
+    world.run(MINUTE, &ISSUED);
+    assert_eq!([world.describe("a.lan"), world.describe("b.lan")], ["secret a.lan", "cluster-ca"]);
 }

@@ -1,0 +1,88 @@
+//! Tests what a quota counts and refuses.
+
+use super::*;
+use crate::api::stack_policy;
+use swarm_types::{UpdateState, UpdateStatus};
+
+#[tokio::test]
+async fn each_resource_has_a_limit_that_also_binds_admins() {
+    let ports = with(service("shop_x"), "/EndpointSpec/Ports", json!([{"TargetPort": 80}, {"TargetPort": 81}]));
+    let job = with(service("shop_x"), "/Mode", json!({"ReplicatedJob": {"MaxConcurrent": 3, "TotalCompletions": 9}}));
+    for (resource, amount, text, kind, spec) in [
+        ("replicas", 2, "2", "services", with(service("shop_x"), "/Mode", json!({"Global": {}}))),
+        ("replicas", 3, "3", "services", job),
+        ("cpu", 2_000_000_000, "2", "services", service("shop_x")),
+        ("memory", 1 << 30, "1GiB", "services", service("shop_x")),
+        ("ports", 2, "2", "services", ports),
+        ("networks", 2, "2", "networks", named("shop_x")),
+        ("secret-bytes", 4, "4", "secrets", named("shop_x")),
+        ("config-bytes", 4, "4", "configs", named("shop_x")),
+    ] {
+        let (world, deployer) = shop().await;
+        set_policy(&world, json!({"Quota": {resource: amount - 1}})).await;
+        denied(world.post(&format!("/{kind}/create"), &spec).await, &format!("`swarm stack quota shop --{resource} {text}`"));
+        set_policy(&world, json!({"Quota": {resource: amount}})).await;
+        allowed(world.post(&format!("/{kind}/create"), &spec).await);
+        assert_eq!(deployer.get("/swarm/stacks/shop").await.1["Usage"][resource], amount);
+    }
+}
+
+#[tokio::test]
+async fn a_stack_above_its_quota_can_only_shrink() {
+    let (world, deployer) = shop().await;
+    allowed(world.post("/services/create", &with(service("shop_x"), REPLICAS, json!(9))).await);
+    assert!(set_policy(&world, json!({"Quota": {"memory": 1 << 30}})).await.to_string().contains("can only shrink"));
+    allowed(Client::admin(&world).scale("shop_x", 8).await);
+    assert!(!world.get("/services/shop_x").await.1.to_string().contains("MemoryBytes"));
+    allowed(deployer.scale("shop_x", 4).await);
+    denied(deployer.scale("shop_x", 5).await, "quota");
+    denied(deployer.update("shop_x", "rollback=previous", |spec| spec).await, "quota");
+    denied(
+        deployer.update("shop_x", "", |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1_u64 << 62))).await,
+        "quota",
+    );
+    allowed(deployer.update("shop_x", "", |spec| with_container(spec, "Image", json!("nginx:2"))).await);
+}
+
+#[tokio::test]
+async fn a_service_holds_what_its_automatic_rollback_needs() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"replicas": 6}})).await;
+    allowed(deployer.create(&with(with(service("shop_x"), REPLICAS, json!(6)), "/UpdateConfig/FailureAction", json!("rollback"))).await);
+    world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
+    allowed(deployer.scale("shop_x", 4).await);
+    allowed(deployer.create(&service("shop_a")).await);
+    allowed(deployer.update("shop_x", "", |spec| with_container(with(spec, REPLICAS, json!(1)), "Image", json!("nginx:2"))).await);
+    denied(deployer.create(&service("shop_b")).await, "needs 8");
+    let update = Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() });
+    world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
+    allowed(deployer.create(&service("shop_b")).await);
+}
+
+#[tokio::test]
+async fn of_two_batches_from_one_state_only_one_takes_the_quota() {
+    let (world, _) = shop().await;
+    set_policy(&world, json!({"Quota": {"replicas": 2}})).await;
+    let mut state = world.store.state();
+    let batches = ["shop_a", "shop_b"].map(|name| {
+        let spec = serde_json::from_value(service(name)).unwrap();
+        let (_, mut changes) = swarm_planner::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
+        let guards = Vec::from_iter(stack_policy::enforce(&state, &mut changes, false).unwrap());
+        Batch { by: Actor::Operator, guards, changes }
+    });
+    assert!(matches!(state.apply(state.applied() + 1, batches.into()).results[..], [Ok(_), Err(_)]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn concurrent_writers_fill_the_quota_exactly() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"replicas": 60}})).await;
+    let mut writers = tokio::task::JoinSet::new();
+    for number in 0..40 {
+        let client = Client { subject: deployer.subject, ..Client::admin(&world) };
+        writers.spawn(async move { client.create(&service(&format!("shop_{number}"))).await.0.as_u16() });
+    }
+    let mut statuses = writers.join_all().await;
+    statuses.sort_unstable();
+    assert_eq!(statuses, [[201; 30].as_slice(), &[403; 10]].concat());
+}

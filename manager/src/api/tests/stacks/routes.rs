@@ -1,0 +1,110 @@
+//! Tests the routes of a restricted stack while the proxy is on.
+
+use super::*;
+use swarm_routing::{Middleware, Route};
+
+async fn shop_with_proxy() -> (World, Client) {
+    let (world, deployer) = shop().await;
+    let (_, swarm) = world.get("/swarm").await;
+    let spec = with(swarm["Spec"].clone(), "/Proxy/Enabled", json!(true));
+    allowed(world.post(&format!("/swarm/update?version={}", swarm["Version"]["Index"]), &spec).await);
+    grant(&world, "--host shop.test").await;
+    (world, deployer)
+}
+
+/// The router and the load balancer have the name `web`. The keys of `labels` start after `traefik.http.`.
+fn routed(name: &str, rule: &str, labels: &[(&str, &str)]) -> Value {
+    let own = [("routers.web.rule", rule), ("routers.web.tls", "true"), ("services.web.loadbalancer.server.port", "80")];
+    own.iter().chain(labels).fold(service(name), |spec, (key, value)| with(spec, &format!("/Labels/traefik.http.{key}"), json!(value)))
+}
+
+fn route_of(world: &World, service: &str) -> Option<Route> {
+    crate::proxy::compile_routes(&world.store.state()).routes.into_iter().find(|route| route.service_name == service)
+}
+
+#[tokio::test]
+async fn equal_names_in_two_stacks_do_not_meet() {
+    let (world, deployer) = shop_with_proxy().await;
+    let guarded = ("routers.web.middlewares", "guard");
+    allowed(deployer.create(&routed("shop_x", "Host(`shop.test`)", &[guarded, ("middlewares.guard.compress", "true")])).await);
+    allowed(world.post("/services/create", &routed("bank_x", "Host(`bank.test`)", &[guarded])).await);
+    assert!(route_of(&world, "bank_x").unwrap().closed.is_some());
+    let guard = with(service("bank_y"), "/Labels/traefik.http.middlewares.guard.ipallowlist.sourcerange", json!("192.0.2.1"));
+    allowed(world.post("/services/create", &guard).await);
+    for (name, is_guarded) in [("shop_x", false), ("bank_x", true)] {
+        let route = route_of(&world, name).unwrap();
+        assert_eq!(Vec::from_iter(route.backends.iter().map(|backend| backend.service)), [route.service]);
+        assert_eq!(route.middlewares[0].is_guard(), is_guarded);
+    }
+}
+
+#[tokio::test]
+async fn objects_outside_of_the_stack_need_a_grant_and_stay_unnamed() {
+    let (world, deployer) = shop_with_proxy().await;
+    let shared = [
+        ("middlewares.sso.forwardauth.address", "http://bank_x/"),
+        ("services.pool.loadbalancer.server.port", "81"),
+        ("routers.web.service", "web"),
+    ];
+    allowed(world.post("/services/create", &routed("bank_x", "Host(`shop.test`) && Path(`/pay`)", &shared)).await);
+    allowed(
+        deployer
+            .create(&routed("shop_x", "Host(`shop.test`)", &[("routers.web.middlewares", "sso"), ("routers.web.service", "pool")]))
+            .await,
+    );
+    for flag in ["--label traefik.http.services.pool", "--middleware sso"] {
+        assert!(route_of(&world, "shop_x").unwrap().closed.unwrap().contains(flag));
+        grant(&world, flag).await;
+    }
+    assert_eq!(route_of(&world, "shop_x").unwrap().closed, None);
+    let conflict = deployer.create(&routed("shop_y", "Host(`shop.test`) && Path(`/pay`)", &[])).await;
+    for text in [conflict, deployer.get("/swarm/routes").await].map(|(_, body)| body.to_string()) {
+        assert!(text.contains("of another stack") && !text.contains("bank"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn an_alias_does_not_become_the_guard_of_another_stack() {
+    let (world, deployer) = shop_with_proxy().await;
+    grant(&world, "--network bank_net").await;
+    allowed(
+        deployer.create(&with(service("shop_x"), "/TaskTemplate/Networks", json!([{"Target": "bank_net", "Aliases": ["sso.test"]}]))).await,
+    );
+    let labels = [("routers.web.middlewares", "sso"), ("middlewares.sso.forwardauth.address", "http://sso.test/")];
+    allowed(world.post("/services/create", &routed("bank_x", "Host(`bank.test`)", &labels)).await);
+    assert!(matches!(&route_of(&world, "bank_x").unwrap().middlewares[..], [Middleware::ForwardAuth(auth)] if auth.backend.is_none()));
+}
+
+#[tokio::test]
+async fn stored_routes_follow_the_restriction_and_the_grants() {
+    let (world, deployer) = shop_with_proxy().await;
+    let labels = [
+        ("routers.web.middlewares", "sso"),
+        ("middlewares.sso.forwardauth.address", "http://sso.test"),
+        ("routers.web.tls.domains[0].main", "c.test"),
+    ];
+    allowed(world.post("/services/create", &routed("shop_x", "Host(`b.test`) || Path(`/a`)", &labels)).await);
+    allowed(deployer.post("/secrets/create", &named("shop_key")).await);
+    let route = route_of(&world, "shop_x").unwrap();
+    assert_eq!(route.certificate_names(), ["shop.test"]);
+    assert!(route.closed.unwrap().contains("--forwardauth http://sso.test/"));
+    set_policy(&world, json!({"Revoke": grants("--host shop.test")})).await;
+    assert_eq!(route_of(&world, "shop_x"), None);
+    allowed(deployer.scale("shop_x", 1).await);
+}
+
+#[tokio::test]
+async fn a_certificate_needs_its_hosts() {
+    let (world, deployer) = shop().await;
+    let now = std::time::SystemTime::now();
+    let root = swarm_pki::ServerCertificate::create_root("a", now).unwrap();
+    let leaf = swarm_pki::ServerCertificate::issue("a.test", &root.chain, &root.key, now).unwrap();
+    let plain = with(named("shop_tls"), "/Data", json!(swarm_types::Payload::from((leaf.chain + &leaf.key).into_bytes())));
+    let labeled = with(plain.clone(), "/Labels/swarm.certificate", json!(""));
+    denied(deployer.post("/secrets/create", &labeled).await, "--host a.test");
+    allowed(deployer.post("/secrets/create", &plain).await);
+    let path = format!("/secrets/shop_tls/update?version={}", deployer.get("/secrets/shop_tls").await.1["Version"]["Index"]);
+    denied(deployer.post(&path, &labeled).await, "--host a.test");
+    grant(&world, "--host a.test").await;
+    allowed(deployer.post(&path, &labeled).await);
+}

@@ -1,0 +1,255 @@
+//! Has one test for each row of the table in `docs/reference/admission.md`.
+
+use super::*;
+
+const FREE: &str = "free";
+const NEVER: &str = "never";
+
+/// Each case is `[POINTER, VALUE, OUTCOME]`. A relative pointer starts at the container. The outcome is [`FREE`], [`NEVER`], or the
+/// flags that the refusal must offer and that must cure it.
+async fn check_cases((world, deployer): &(World, Client), kind: &str, cases: Value) {
+    for (pointer, value, outcome) in serde_json::from_value::<Vec<(String, Value, String)>>(cases).unwrap() {
+        println!("{pointer} = {value}");
+        let base = if kind == "services" { service("shop_x") } else { named("shop_x") };
+        let spec = if pointer.starts_with('/') { with(base, &pointer, value) } else { with_container(base, &pointer, value) };
+        let create = async || deployer.post(&format!("/{kind}/create"), &spec).await;
+        if outcome == NEVER {
+            assert!(!denied(create().await, "").contains("swarm stack grant"));
+            continue;
+        } else if outcome != FREE {
+            denied(create().await, &format!("an admin grants this with `swarm stack grant shop {outcome}`"));
+            grant(world, &outcome).await;
+        }
+        allowed(create().await);
+        allowed(world.delete(&format!("/{kind}/shop_x")).await);
+        set_policy(world, json!({"Revoke": grants(&outcome)})).await;
+    }
+}
+
+macro_rules! rows {
+    ($($name:ident: $kind:ident $cases:tt)+) => {$(
+        #[tokio::test]
+        async fn $name() {
+            check_cases(&shop().await, stringify!($kind), json!($cases)).await;
+        }
+    )+};
+}
+
+rows! {
+    name_and_stack: services [
+        ["/Name", "bank_x", NEVER], ["/Name", "SHOP_x", NEVER], ["/Name", "shopx", NEVER], ["/Name", "", NEVER],
+        ["/Labels", {}, NEVER], ["/Labels", {STACK_LABEL: "bank"}, NEVER], ["/Labels", {STACK_LABEL: "Shop"}, NEVER],
+    ]
+    labels: services [
+        ["/Labels/team", "a", FREE],
+        ["/Labels/com.docker.stack.image", "nginx", FREE],
+        ["/Labels/swarm.min-release", "0.1", "--label swarm.min-release"],
+        ["/Labels/swarm.*", "", NEVER],
+        ["/Labels/caddy", "a.test", "--label caddy"],
+        ["Labels", {"com.docker.compose.project": "a"}, "--label com.docker.compose.project"],
+        ["Labels", {STACK_LABEL: "bank"}, NEVER],
+        ["Mounts", [{"Target": "/d", "VolumeOptions": {"Labels": {STACK_LABEL: "bank"}}}], NEVER],
+    ]
+    service_account: services [
+        ["/Labels/swarm.api", "viewer", FREE],
+        ["/Labels/swarm.api", "operator", "--api operator"],
+        ["/Labels/swarm.api", "viewer:cluster", "--api viewer:cluster"],
+    ]
+    routing_labels_while_the_proxy_is_off: services [
+        ["/Labels/swarm.route", "A.test/api,b.test", "--host a.test --host b.test"],
+        ["/Labels/traefik.http.routers.shop_a.rule", "Host(`a.test`) && Path(`/`)", "--host a.test"],
+        ["/Labels/traefik.http.routers.shop_a.rule", "Host(`a.test`) || Path(`/`)", NEVER],
+        ["/Labels/traefik.http.routers.shop_a.rule", "!Host(`a.test`)", NEVER],
+        ["Labels/Traefik.http.routers.shop_a.Rule", "Host(`a.test`)", "--host a.test"],
+        ["/Labels/traefik.http.routers.shop_a.tls.domains[0].main", "a.test", "--host a.test"],
+        ["/Labels/traefik.http.routers.shop_a.middlewares", "shop_m,sso@swarm", "--middleware sso"],
+        ["/Labels/traefik.http.routers.shop_a.service", "other@file", "--label traefik.http.services.other@file"],
+        ["/Labels/traefik.http.services.web.loadbalancer.server.port", "80", "--label traefik.http.services.web"],
+        ["/Labels/traefik.http.middlewares.shop_m.forwardauth.address", "http://auth", "--forwardauth http://auth/"],
+        ["/Labels/traefik.tcp.routers.shop_a.tls", "true", "--label traefik.tcp.routers.shop_a.tls"],
+    ]
+    mount_types: services [
+        ["Mounts", [{"Type": "tmpfs", "Target": "/d"}], FREE],
+        ["Mounts", [{"Type": "tmpfs", "Target": "/d", "TmpfsOptions": {"Options": [["exec"]]}}], "--field TmpfsOptions"],
+        ["Mounts", [{"Type": "npipe", "Source": "a", "Target": "/d"}], NEVER],
+    ]
+    binds: services [
+        ["Mounts", [{"Type": "bind", "Source": "/srv//a/", "Target": "/d"}], "--bind /srv/a"],
+        ["Mounts", [{"Type": "bind", "Source": "/srv/a", "Target": "/d", "ReadOnly": true}], "--bind /srv/a:ro"],
+        ["Mounts", [{"Type": "bind", "Source": "/a", "ReadOnly": true, "BindOptions": {"ReadOnlyNonRecursive": true}}], "--bind /a"],
+        ["Mounts", [{"Type": "bind", "Source": "/a", "BindOptions": {"Propagation": "slave"}}], "--bind /a --field BindOptions.Propagation"],
+        ["Mounts", [{"Type": "bind", "Source": "/srv/a/../b", "Target": "/d"}], NEVER],
+        ["Mounts", [{"Type": "bind", "Source": "/srv/{{.Task.Slot}}", "Target": "/d"}], NEVER],
+    ]
+    volume_source: services [
+        ["Mounts", [{"Target": "/a"}, {"Source": "shop_{{.Task.Slot}}", "Target": "/b"}], FREE],
+        ["Mounts", [{"Source": "bank_data", "Target": "/d"}], "--volume bank_data"],
+        ["Mounts", [{"Source": "shop{{.Task.Slot}}_data", "Target": "/d"}], NEVER],
+    ]
+    volume_driver: services [
+        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Name": "local"}}}], FREE],
+        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Name": "other"}}}], "--field VolumeOptions.DriverConfig"],
+        ["Mounts", [{"Target": "/d", "VolumeOptions": {"DriverConfig": {"Options": {"a": "b"}}}}], "--field VolumeOptions.DriverConfig"],
+    ]
+    attachments: services [
+        ["/TaskTemplate/Networks", [{"Target": "none"}], FREE],
+        ["/TaskTemplate/Networks", [], "--network bridge"],
+        ["/TaskTemplate/Networks", [{"Target": "host"}], "--network host"],
+        ["/TaskTemplate/Networks", [{"Target": "bank_net"}], "--network bank_net"],
+        ["/TaskTemplate/Networks", [{"Target": "shop_net", "DriverOpts": {"a": "b"}}], "--field Networks.DriverOpts"],
+    ]
+    aliases_and_hostname: services [["/TaskTemplate/Networks", [{"Target": "shop_net", "Aliases": ["db"]}], FREE], ["Hostname", "db", FREE]]
+    name_servers: services [["DNSConfig/Search", ["a.test"], FREE], ["DNSConfig/Nameservers", ["192.0.2.1"], "--dns 192.0.2.1"]]
+    ports: services [
+        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8080}], "--port 8080"],
+        ["/EndpointSpec/Ports", [{"TargetPort": 80, "Protocol": "udp"}], "--port 0/udp"],
+        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8080, "PublishMode": "host"}], "--host-port 8080"],
+    ]
+    capabilities: services [
+        ["CapabilityAdd", ["CAP_CHOWN", "kill"], FREE],
+        ["CapabilityAdd", ["cap_net_raw", "IPC_LOCK"], "--capability IPC_LOCK --capability NET_RAW"],
+    ]
+    privileges: services [
+        ["Privileges", {"NoNewPrivileges": true, "CredentialSpec": null, "Seccomp": {"Mode": "default"}}, FREE],
+        ["Privileges/Seccomp/Mode", "custom", "--field Privileges"],
+        ["Privileges/AppArmor/Mode", "disabled", "--field Privileges"],
+        ["Privileges/SELinuxContext/User", "a", "--field Privileges"],
+        ["Privileges/CredentialSpec/File", "a", "--field Privileges"],
+    ]
+    sysctls: services [["Sysctls/net.ipv4.tcp_syncookies", "1", FREE], ["Sysctls/net.core.somaxconn", "64", "--sysctl net.core.somaxconn"]]
+    ulimits_and_oom_score: services [
+        ["Ulimits", [{"Name": "nofile", "Soft": 1024, "Hard": 65536}], FREE],
+        ["Ulimits", [{"Name": "nofile", "Soft": 1024, "Hard": -1}], "--field Ulimits"],
+        ["Ulimits", [{"Name": "rtprio", "Soft": 1, "Hard": 1}], "--field Ulimits"],
+        ["OomScoreAdj", -1, "--field OomScoreAdj"],
+    ]
+    log_driver: services [
+        ["/TaskTemplate/LogDriver", {"Name": "local", "Options": {"max-size": "100m", "tag": "{{.Name}}"}}, FREE],
+        ["/TaskTemplate/LogDriver", {"Options": {"max-size": "1g"}}, "--field LogDriver.Options"],
+        ["/TaskTemplate/LogDriver", {"Name": "syslog"}, "--log-driver syslog"],
+    ]
+    environment: services [["Env", ["A=b"], FREE], ["Env", ["NVIDIA_A=b"], "--field Env"], ["Env", ["DOCKER_RESOURCE_A"], "--field Env"]]
+    image: services [["Image", "team/app", FREE], ["Image", "r.test:5000/app", "--registry r.test:5000"], ["Image", "sha256:abcd", NEVER]]
+    placement: services [
+        ["/TaskTemplate/Placement/Constraints", ["node.labels.zone==a"], FREE],
+        ["/TaskTemplate/Placement/Constraints", ["node.role == manager"], "--managers"],
+        ["/TaskTemplate/Placement/Constraints", ["node.hostname==m1"], "--managers"],
+    ]
+    resources_and_mode: services [
+        ["/Mode", {"ReplicatedJob": {}}, FREE], ["/Mode", {"Global": {}}, "--global"], ["/Mode", {"GlobalJob": {}}, "--global"],
+        ["/TaskTemplate/Resources", {"Limits": {"MemoryBytes": 1 << 30}, "SwapBytes": -1}, "--field SwapBytes"],
+        ["/TaskTemplate/Resources/Limits/Pids", 20_000, "--field Limits.Pids"],
+        ["/TaskTemplate/Resources/Reservations/GenericResources", [{"DiscreteResourceSpec": {"Kind": "gpu"}}], "--generic-resource gpu"],
+    ]
+    durations_and_templates: services [
+        ["StopGracePeriod", 601_000_000_000_i64, "--field StopGracePeriod"],
+        ["/TaskTemplate/RestartPolicy/Delay", 0, "--field RestartPolicy.Delay"],
+        ["Healthcheck/Interval", 1_000_000, "--field Healthcheck"],
+        ["Env", ["A={{.Node.ID}}-{{ index .Service.Labels \"a\" }}"], FREE],
+        ["Env", ["A={{range .Service.Labels}}a{{end}}"], "--field Templates"],
+    ]
+    network_settings: networks [
+        ["/Options", {"encrypted": "", "com.docker.network.driver.mtu": "1400"}, FREE],
+        ["/IPAM", {"Driver": "default", "Options": {}, "Config": []}, FREE],
+        ["/Name", "bank_net", NEVER], ["/Driver", "macvlan", NEVER], ["/Scope", "local", NEVER], ["/Ingress", true, NEVER],
+        ["/IPAM/Config", [{"Subnet": "192.0.2.0/24"}], "--field IPAM"],
+        ["/Options/com.docker.network.driver.overlay.vxlanid_list", "9000", "--field Options"],
+    ]
+    secret_settings: secrets [["/Labels/a", "b", FREE], ["/Name", "bank_key", NEVER], ["/Labels/com.docker.a", "", "--label com.docker.a"]]
+}
+
+#[tokio::test]
+async fn secrets_and_configs() {
+    let setup = shop().await;
+    for (kind, noun) in [("secret", "Secret"), ("config", "Config")] {
+        let create = async |name| allowed(setup.0.post(&format!("/{kind}s/create"), &named(name)).await)["ID"].clone();
+        let own = create("shop_key").await;
+        let foreign = create("bank_key").await;
+        let file =
+            |id: &Value, name, mode| json!([{format!("{noun}ID"): id, format!("{noun}Name"): name, "File": {"Name": "a", "Mode": mode}}]);
+        let field = format!("{noun}s");
+        let cases = json!([
+            [field, file(&own, "shop_key", 0o444), FREE],
+            [field, file(&own, "shop_key", 0o1444), "--field File.Mode"],
+            [field, file(&foreign, "bank_key", 0o444), format!("--{kind} bank_key")],
+        ]);
+        check_cases(&setup, "services", cases).await;
+        denied(setup.1.create(&with_container(service("shop_x"), &field, file(&foreign, "shop_key", 0))).await, "not found");
+        let path = format!("/{kind}s/shop_key/update?version=1");
+        denied(setup.1.post(&path, &with(named("shop_key"), "/Labels/com.docker.a", json!(""))).await, "--label");
+        denied(setup.1.post(&path, &with(named("shop_key"), "/Labels", json!({}))).await, "only an admin");
+    }
+}
+
+#[tokio::test]
+async fn the_fields_of_standalone_containers_are_not_stored() {
+    let (world, deployer) = shop().await;
+    let fields = ["Privileged", "Devices", "DeviceRequests", "PidMode", "IpcMode", "UsernsMode", "CgroupParent", "Runtime"];
+    allowed(deployer.create(&fields.iter().fold(service("shop_x"), |spec, field| with_container(spec, field, json!("marker")))).await);
+    assert!(!format!("{:?}", stored(&world, "shop_x")).contains("marker"));
+}
+
+#[tokio::test]
+async fn one_refusal_lists_everything_and_reveals_nothing() {
+    let (world, deployer) = shop().await;
+    let publish = |spec| with(spec, "/EndpointSpec/Ports", json!([{"TargetPort": 80, "PublishedPort": 8080}]));
+    let mut spec = with_container(with_bind(publish(service("shop_x"))), "Env", json!(["NVIDIA_A=hidden"]));
+    spec["Name"] = json!("bank_x");
+    spec["TaskTemplate"]["Networks"] = json!([]);
+    spec["Networks"] = json!([{"Target": "bank_new"}]);
+    let before =
+        denied(deployer.create(&spec).await, "`swarm stack grant shop --network bank_new --bind /srv/shop --port 8080 --field Env`");
+    allowed(world.post("/networks/create", &named("bank_new")).await);
+    allowed(world.post("/services/create", &publish(service("bank_x"))).await);
+    assert_eq!(denied(deployer.create(&spec).await, ""), before);
+    assert!(!before.contains("hidden"));
+}
+
+#[tokio::test]
+async fn a_grant_allows_no_similar_value() {
+    let setup = shop().await;
+    grant(&setup.0, "--bind /srv:ro --port 8000-8010 --registry r.test/shop --host *.a.test --api deployer").await;
+    let cases = json!([
+        ["Mounts", [{"Type": "bind", "Source": "/srv"}], "--bind /srv"],
+        ["Mounts", [{"Type": "bind", "Source": "/srv:ro"}], NEVER],
+        ["Mounts", [{"Type": "bind", "Source": "/srv/a", "ReadOnly": true}], "--bind /srv/a:ro"],
+        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8010}], FREE],
+        ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8010, "Protocol": "udp"}], "--port 8010/udp"],
+        ["Image", "r.test/shop/app", FREE],
+        ["Image", "r.test/shopping/app", "--registry r.test"],
+        ["/Labels/swarm.route", "a.test,b.a.test,c.b.a.test", "--host a.test --host c.b.a.test"],
+        ["/Labels/swarm.api", "operator", FREE],
+        ["/Labels/swarm.api", "viewer:cluster", "--api viewer:cluster"],
+    ]);
+    check_cases(&setup, "services", cases).await;
+}
+
+#[tokio::test]
+async fn a_deployer_of_the_cluster_cannot_mix_two_stacks() {
+    let (world, _) = shop().await;
+    let deployer = Client::user(&world, UserRole::Deployer, None).await;
+    let id = world.store.state().network_named("bank_net").unwrap().id;
+    denied(deployer.create(&with(service("shop_x"), "/TaskTemplate/Networks", json!([{"Target": id.as_str()[..20]}]))).await, "bank_net");
+    allowed(deployer.create(&service("bank_x")).await);
+    denied(deployer.update("bank_x", "", |spec| with(spec, "/Labels", json!({STACK_LABEL: "shop"}))).await, "only an admin");
+    let nested = with(named("shop_eu_net"), "/Labels", json!({STACK_LABEL: "shop_eu"}));
+    denied(deployer.post("/networks/create", &nested).await, "dashes");
+    allowed(world.post("/networks/create", &nested).await);
+    denied(deployer.create(&service("shop_eu_web")).await, "another stack");
+}
+
+#[tokio::test]
+async fn a_cluster_without_workers_needs_the_grant_for_managers() {
+    let world = World::new();
+    let deployer = Client::user(&world, UserRole::Deployer, Some("shop")).await;
+    allowed(deployer.post("/networks/create", &named("shop_net")).await);
+    check_cases(&(world, deployer), "services", json!([["Dir", "/", "--managers"]])).await;
+}
+
+#[tokio::test]
+async fn a_service_account_needs_a_scope() {
+    let world = World::new();
+    for (value, status) in [("viewer", StatusCode::BAD_REQUEST), ("viewer:cluster", StatusCode::CREATED)] {
+        assert_eq!(world.post("/services/create", &with(spec("web"), "/Labels/swarm.api", json!(value))).await.0, status);
+    }
+}
