@@ -11,6 +11,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod payloads;
+mod port;
 mod proxy_admission;
 mod services;
 mod stacks;
@@ -63,6 +64,7 @@ struct World {
     log: Arc<LocalLog>,
     leadership: watch::Sender<Leadership>,
     router: Router,
+    port: super::Port,
 }
 
 fn node_id(number: u8) -> NodeId {
@@ -110,8 +112,9 @@ impl World {
         tokio::spawn(events.clone().record(&store, || true));
         let logs = Logs::new(store.clone(), Arc::new(NoNodes));
         let context = Context::new(store.clone(), forward, node_id(1), events, logs);
+        let port = super::Port::new(context.clone());
         let router = router(context);
-        Self { store, log, leadership, router }
+        Self { store, log, leadership, port, router }
     }
 
     async fn put(&self, object: Object) {

@@ -1,0 +1,67 @@
+//! Tests the endpoints of users.
+
+use super::*;
+use crate::api::handlers::users::check_credentials;
+
+#[tokio::test]
+async fn invalid_users_get_one_clear_error() {
+    let world = World::new();
+    create_user(&world, "ann", of_cluster("viewer"), "token").await;
+    for (pointer, value, text) in [
+        ("/Name", json!("(local)"), "the name of a user"),
+        ("/Name", json!("a".repeat(64)), "the name of a user"),
+        ("/Name", json!("ann"), "already exists"),
+        ("/Rights/Cluster", json!(true), "either"),
+        ("/Rights/Stacks", json!([]), "either"),
+        ("/Rights/Stacks", json!([""]), "invalid stack"),
+        ("/Rights/Stacks", json!(["shop_a"]), "invalid stack"),
+        ("/Rights/Allow", json!(["cluster"]), "only with a role"),
+        ("/Credential/Expiry", json!(-1), "expiry"),
+        ("/Credential/Expiry", json!(i64::MAX), "expiry"),
+    ] {
+        let user = with(json!({"Name": "bob", "Rights": of_stack("deployer", "shop")}), pointer, value);
+        let (status, body) = world.post("/swarm/users/create", &user).await;
+        assert!(status.is_client_error() && message(&body).contains(text), "{user}: {body}");
+    }
+    for count in 2..=9 {
+        assert_eq!(world.post("/swarm/users/ann/rotate", &json!({"Keep": true})).await.0, if count <= 8 { 200 } else { 400 });
+    }
+}
+
+#[tokio::test]
+async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_stored() {
+    let world = World::new();
+    world.post("/services/create", &with(spec("shop_web"), "/Labels/com.docker.stack.namespace", json!("shop"))).await;
+    create_user(&world, "ann", of_stack("operator", "shop"), "token").await;
+    assert_eq!(world.store.state().access().policy("shop"), None);
+    let issued = create_user(&world, "ci", of_stack("deployer", "shop"), "token").await;
+    for text in ["swarm stack grant shop --managers", "now isolated", "--api=on"] {
+        assert!(issued.warnings.concat().contains(text), "{text}");
+    }
+    assert_eq!(issued.addresses, ["10.0.0.1:2376"]);
+    let state = world.store.state();
+    assert!(state.access().policy("shop").unwrap().restricted);
+    assert!(!format!("{:?}", state.access()).contains(issued.token.rsplit('-').next().unwrap()));
+    let findings_after = |days: u64| check_credentials(&state, crate::now().after(Duration::from_secs(days * 86_400))).len();
+    assert_eq!([75, 77, 91].map(findings_after), [0, 2, 2]);
+}
+
+#[tokio::test]
+async fn the_admin_of_a_stack_gains_neither_rights_nor_time() {
+    let world = World::new();
+    let dialer = Dialer::listen(&world).await;
+    let admin = create_user(&world, "ann", of_stack("admin", "shop"), "token").await;
+    create_user(&world, "later", of_stack("viewer", "shop"), "token").await;
+    let both = json!({"Role": "viewer", "Stacks": ["shop", "blog"]});
+    create_user(&world, "both", both.clone(), "token").await;
+    assert_eq!(field(&dialer.call(&admin, "GET /swarm/users", Value::Null).await.1, "/Name"), ["ann", "later"]);
+    assert_eq!(dialer.call(&admin, "POST /swarm/users/both/rotate", json!({})).await.0, 404);
+    for (name, rights) in [("ann", both), ("ann", of_cluster("viewer")), ("later", of_stack("admin", "shop"))] {
+        let version = &world.get(&format!("/swarm/users/{name}")).await.1["Version"]["Index"];
+        assert_eq!(dialer.call(&admin, &format!("POST /swarm/users/{name}/update?version={version}"), rights).await.0, 403, "{name}");
+    }
+    for line in ["POST /swarm/users/create", "POST /swarm/users/ann/rotate"] {
+        let (_, issued) = dialer.call(&admin, line, json!({"Name": "new", "Rights": of_stack("admin", "shop")})).await;
+        assert_eq!(issued["ExpiresAt"], json!(admin.expires_at));
+    }
+}
