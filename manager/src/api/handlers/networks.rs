@@ -12,7 +12,7 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::{net::IpAddr, sync::Arc};
-use swarm_access::View;
+use swarm_access::{Denial, View};
 use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::{FreeAddresses, remove_network};
 use swarm_state::{Key, Network, State};
@@ -31,6 +31,7 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     let state = &view.state;
     require_cluster(state)?;
     let filters = Filters::parse(request.query.get("filters"), FILTERS)?;
+    limit_patterns(view, &filters)?;
     let dangling = parse_dangling(&filters)?;
     let custom = includes_custom_type(&filters)?;
     let is_match = |network: &Network| {
@@ -45,6 +46,16 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     };
     let networks: Vec<swarm_types::Network> = state.live_networks().filter(|n| is_match(n)).map(|n| n.to_api()).collect();
     json(StatusCode::OK, &networks)
+}
+
+/// The time of a match grows with the size of the expression, and a counted repetition multiplies that size.
+fn limit_patterns(view: &View, filters: &Filters) -> Result<(), Denial> {
+    const BYTES_MAX: usize = 1024;
+    let patterns = ["id", "name"].map(|key| filters.words(key).concat()).concat();
+    if view.principal.is_cluster_admin() || (patterns.len() <= BYTES_MAX && !patterns.contains('{')) {
+        return Ok(());
+    }
+    Err(Denial(format!("the filters id and name of {} may have {BYTES_MAX} bytes, and no counted repetition", view.principal)))
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

@@ -32,12 +32,12 @@ pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<B
     let decoded = decode_path(request.uri().path()).ok_or(ApiError::PageNotFound)?;
     let (version, path) = split_version(&decoded)?;
     let refuse = async |reason: &str| {
-        let error = Denial(format!("the API port does not serve {method} {}{reason}", path.escape_debug()));
+        let error = Denial(format!("{method} {} is not supported for users and service accounts{reason}", path.escape_debug()));
         record_refusal(&port.context, audit::refused(describe(port, &client, "request", path), &error)).await;
         Err(error.into())
     };
     if is_cross_origin(&request) {
-        return refuse(" to a web page of another origin").await;
+        return refuse(" from a web page of another origin").await;
     }
     let route = routes::find(&method, path);
     let is_first_use = client.source.is_some_and(|source| port.limits.uses.add((client.subject, source), 1) == 1);

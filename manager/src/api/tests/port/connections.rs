@@ -94,13 +94,21 @@ async fn no_header_gives_rights_and_other_origins_are_refused() {
         (&user, "GET /services", "origin", "https://example.com", 403),
         (&user, "GET /services", "sec-fetch-site", "same-site", 403),
         (&user, "GET /v1.41/networks/?filters=", "origin", "https://localhost", 200),
+        (&user, &format!("GET /networks?{}", filter(&[("name", "a{2}")])), "accept", "*/*", 403),
         (&user, "GET /v1.99/services", "accept", "*/*", 400),
     ] {
         let mut request = new_request(user, line, &Value::Null);
         request.headers_mut().insert(name, value.parse().unwrap());
         assert_eq!(dialer.send(user, request).await.status(), status, "{line} {name}");
     }
-    let expected = ["(unknown) login denied", "ann login allowed", "ann swarm.inspect denied", "ann request denied", "ann request denied"];
+    let expected = [
+        "(unknown) login denied",
+        "ann login allowed",
+        "ann swarm.inspect denied",
+        "ann request denied",
+        "ann request denied",
+        "ann network.list denied",
+    ];
     assert_eq!(audit_lines(&world), expected);
 }
 

@@ -34,7 +34,7 @@ const EXPECTATIONS: &str = "
     DELETE /swarm/users/{id} admin 204 404
     GET /swarm/stacks viewer 200 200
     GET /swarm/stacks/{id} viewer 200 404
-    POST /swarm/stacks/{id}/check deployer 200 404
+    POST /swarm/stacks/{id}/check viewer 200 404
     POST /swarm/stacks/{id}/update root 200 403
     DELETE /swarm/stacks/{id} root 400 403
     GET /events viewer 200 200
