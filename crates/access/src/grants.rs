@@ -45,7 +45,7 @@ fields! {
     RESTART_DELAY = "RestartPolicy.Delay", false, "the delay must be at least 1s";
     HEALTHCHECK = "Healthcheck", false, "the intervals must be at least 1s";
     TEMPLATES = "Templates", false, "a template may only insert up to 16 values, such as {{.Task.Slot}}";
-    LABELS = "Labels.Size", false, "the labels must be at most 64 KiB together";
+    SIZE = "Size", false, "a spec must be at most 128 KiB, without the data of a secret or a config";
     IPAM = "IPAM", false, "a network must take its subnet from the cluster's pool";
     NETWORK_OPTIONS = "Options", false, "a network may only set encrypted and the MTU";
 }

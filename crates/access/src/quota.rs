@@ -1,8 +1,9 @@
 //! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an update are free.
 
 use crate::{
-    Denial,
+    Denial, View,
     admission::{default_cpus, default_memory},
+    grants::is_stack_name,
 };
 use swarm_planner::{is_up_to_date, job_size, parse_constraints};
 use swarm_state::{Object, Service, State};
@@ -10,6 +11,17 @@ use swarm_types::{
     FailureAction, ServiceSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
 };
+
+/// The limits for a client that is no admin of the cluster, where the stack has no quota. They protect the memory of the managers, and the
+/// pools of ports and addresses.
+const CEILINGS: [(QuotaResource, u64); 5] = [
+    (QuotaResource::Replicas, COUNT_CEILING),
+    (QuotaResource::Ports, 1000),
+    (QuotaResource::Networks, 100),
+    (QuotaResource::SecretBytes, 64 << 20),
+    (QuotaResource::ConfigBytes, 64 << 20),
+];
+const COUNT_CEILING: u64 = 1000;
 
 /// Has an entry for every resource.
 #[must_use]
@@ -19,30 +31,55 @@ pub fn stack_usage(state: &State, stack: &str, policy: Option<&StackPolicy>) -> 
 
 /// Checks a new or changed object of the policy's stack. Only a resource of which it takes more can refuse it.
 ///
-/// Returns whether it takes more of a limited resource. Its batch must then renew the policy, so that two such batches conflict.
-pub fn check_quota(state: &State, policy: &StackPolicy, new: &Object) -> Result<bool, Denial> {
-    if policy.quota.is_empty() {
-        return Ok(false);
-    }
+/// Returns whether its batch must renew the policy, so that two such batches conflict.
+pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: &Object) -> Result<bool, Denial> {
     let stack = policy.name.as_str();
-    let before = sum_usage(state, Some(policy), state.get(new.key()).into_iter().filter(|old| old.stack() == Some(stack)));
+    let old = state.get(new.key()).filter(|old| old.stack() == new.stack());
+    let mut limits = Amounts::new();
+    if !principal.is_cluster_admin() {
+        check_counts(state, policy, old.as_ref(), new)?;
+        limits.extend(CEILINGS);
+    }
+    limits.extend(&policy.quota);
+    let before = sum_usage(state, Some(policy), old.into_iter());
     let mut grown = object_usage(state, Some(policy), new);
-    grown.retain(|resource, amount| policy.quota.contains_key(resource) && *amount > before[resource]);
+    grown.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
     if grown.is_empty() {
         return Ok(false);
     }
     let others = sum_usage(state, Some(policy), state.stack_objects(stack).filter(|other| other.key() != new.key()));
-    let totals = grown.into_iter().map(|(resource, amount)| (resource, amount.saturating_add(others[&resource])));
+    let totals = grown.iter().map(|(resource, amount)| (*resource, amount.saturating_add(others[resource])));
     let describe = |(resource, total)| {
-        let [limit, total] = [policy.quota[&resource], total].map(|amount| format_amount(resource, amount));
+        let [limit, total] = [limits[&resource], total].map(|amount| format_amount(resource, amount));
         (format!("{resource} {limit}, and this change needs {total}"), format!(" --{resource} {total}"))
     };
-    let (excesses, flags): (Vec<_>, String) = totals.filter(|(resource, total)| *total > policy.quota[resource]).map(describe).unzip();
-    if excesses.is_empty() {
-        return Ok(true);
+    let (excesses, flags): (Vec<_>, String) = totals.filter(|(resource, total)| *total > limits[resource]).map(describe).unzip();
+    if !excesses.is_empty() {
+        return Err(refuse(stack, &excesses.join("; it allows "), &flags));
     }
-    let excesses = excesses.join("; it allows ");
-    Err(Denial(format!("the quota of stack {stack} allows {excesses}; an admin raises it with `swarm stack quota {stack}{flags}`")))
+    // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
+    Ok(grown.iter().any(|(resource, amount)| policy.quota.contains_key(resource) || amount - before[resource] > limits[resource] / 100))
+}
+
+/// Bounds what no resource counts: the number of objects, and the completed tasks that a job keeps.
+fn check_counts(state: &State, policy: &StackPolicy, old: Option<&Object>, new: &Object) -> Result<(), Denial> {
+    let limit = policy.quota.get(&QuotaResource::Replicas).map_or(COUNT_CEILING, |replicas| COUNT_CEILING.max(*replicas));
+    let completions = |object: &Object| Some(job_size(object.as_service()?.current.spec.mode.replicated_job.as_ref()?).1);
+    let objects = old.is_none().then(|| state.stack_objects(&policy.name).count() as u64 + 1);
+    let more_completions = completions(new).filter(|total| Some(*total) > old.and_then(completions));
+    for (count, noun) in [(objects, "services, networks, secrets and configs"), (more_completions, "completions of a job")] {
+        if let Some(count) = count.filter(|count| *count > limit) {
+            return Err(refuse(&policy.name, &format!("{limit} {noun}"), &format!(" --replicas {count}")));
+        }
+    }
+    Ok(())
+}
+
+fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
+    Denial(match is_stack_name(stack) {
+        true => format!("the quota of stack {stack} allows {allowed}; an admin raises it with `swarm stack quota {stack}{flags}`"),
+        false => format!("the built-in quota allows {allowed}; only an admin of the cluster may exceed it"),
+    })
 }
 
 fn sum_usage(state: &State, policy: Option<&StackPolicy>, stored: impl Iterator<Item = Object>) -> Amounts {

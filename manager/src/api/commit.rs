@@ -50,8 +50,7 @@ pub(super) async fn commit<T>(
         let view = request.authorize(state)?;
         let mut plan = plan_write(&view).map_err(|error| hide_other_stacks(&view, error))?;
         check_ownership(&view, &plan.changes)?;
-        let restricts = !view.principal.is_cluster_admin() && !plan.only_scales;
-        plan.guards.extend(stack_policy::enforce(&view.state, &mut plan.changes, restricts)?);
+        plan.guards.extend(stack_policy::enforce(&view, &mut plan.changes, plan.only_scales)?);
         // No write of a user follows the removal of its rights in the log.
         if let Subject::User(id, _) = request.subject {
             plan.guards.extend(view.state.version(Key::User(id)).map(|version| Guard::At(Key::User(id), version)));

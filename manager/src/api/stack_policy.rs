@@ -17,20 +17,26 @@ pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
 }
 
 /// Appends the policy to `changes` if the write restricts the stack or takes from its quota. Otherwise returns a guard for the policy.
-pub(super) fn enforce(state: &State, changes: &mut Vec<Change>, restricts: bool) -> Result<Option<Guard>, Denial> {
+pub(super) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
     // A request stores at most one object of a stack. A removal needs no policy.
     let written = changes.iter().find_map(|change| match change {
         Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
+        Change::Put { object, .. } if only_scales && object.as_service().is_some() => Some((object, object.stack().unwrap_or_default())),
         Change::Put { object, .. } => Some((object, object.stack()?)),
         Change::Delete { .. } => None,
     });
-    let Some((object, stack)) = written.filter(|(_, stack)| restricts || state.access().policy(stack).is_some()) else { return Ok(None) };
-    let mut policy = stored_or_new(state, stack);
-    let takes_quota = check_quota(state, &policy, object)?;
-    if restricts && !policy.restricted {
+    let Some((object, stack)) = written else { return Ok(None) };
+    let is_admin = view.principal.is_cluster_admin();
+    let is_stored = view.state.access().policy(stack).is_some();
+    if is_admin && !is_stored {
+        return Ok(None);
+    }
+    let mut policy = stored_or_new(&view.state, stack);
+    let takes_quota = check_quota(view, &policy, object)?;
+    if !is_admin && !only_scales && !policy.restricted {
         Arc::make_mut(&mut policy).restricted = true;
-    } else if !takes_quota {
-        return Ok(Some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
+    } else if !takes_quota || !is_stored {
+        return Ok(is_stored.then_some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
     }
     changes.push(Change::update(Object::StackPolicy(policy)));
     Ok(None)

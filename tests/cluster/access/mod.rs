@@ -2,6 +2,7 @@
 //!
 //! The API port is on. Each check has its own users and stacks, and removes its services.
 
+mod admission;
 mod deploying;
 mod isolation;
 mod policies;
@@ -24,6 +25,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a foreign stack is invisible", roles::foreign_stack_is_invisible),
     ("a removal and a rotation end open streams", roles::revocation_ends_streams),
     ("the command in a refusal makes the deploy pass", policies::printed_command_grants),
+    ("admission lets both clients scale and restart any service", admission::operator_scales_any_service),
+    ("admission and the proxy follow the grant of a host", admission::routes_follow_grants),
     ("a quota limits growth only", policies::quota_limits_growth),
     ("the guide passes", deploying::guide_passes),
     // This check removes a manager, so it is the last.

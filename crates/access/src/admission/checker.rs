@@ -17,6 +17,8 @@ use swarm_types::{
 const VIOLATIONS_MAX: usize = 100;
 /// A longer message is cut off. The client chooses parts of it.
 const MESSAGE_CHARS_MAX: usize = 400;
+/// Every manager keeps each spec in memory, and no quota counts its size.
+const SPEC_BYTES_MAX: usize = 128 << 10;
 const TEMPLATE_ACTIONS_MAX: usize = 16;
 
 /// What a violation gives to a process in the task.
@@ -99,6 +101,13 @@ impl Checker<'_> {
         if !is_declared && labels.and_then(stack_of) != Some(stack) && !self.policy.grants.has(kind, name) {
             self.report(Risk::OtherStacks, field, format!("{kind} {name} not found in stack {stack}"), Some(Grant::new(kind, name)));
         }
+    }
+
+    /// Returns whether the other checks should run. Their time grows with the size.
+    pub(super) fn check_size(&mut self, spec: &impl serde::Serialize) -> bool {
+        let earlier = self.violations.len();
+        self.check_field(Field::SIZE, serde_json::to_vec(spec).is_ok_and(|json| json.len() <= SPEC_BYTES_MAX));
+        self.violations.len() == earlier
     }
 
     pub(super) fn check_name(&mut self, name: &str) {

@@ -1,15 +1,12 @@
 //! Checks the labels that the cluster, the engine or a reverse proxy acts on.
 
 use super::checker::{Checker, Origin, Risk};
-use crate::grants::Field;
 use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
     CERTIFICATE_LABEL, Labels, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
 };
 
-/// No quota counts labels, and each change of a route parses them again.
-const LABEL_BYTES_MAX: usize = 64 << 10;
 /// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
 const RESERVED_PREFIXES: [&str; 7] = ["com.docker.", "io.docker.", "org.dockerproject.", "swarm.", "traefik", "caddy", "com.df."];
 
@@ -29,7 +26,6 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
         LabelOwner::Service | LabelOwner::Network | LabelOwner::Payload => ("Labels", Risk::OtherStacks),
     };
     let policy = checker.policy;
-    checker.check_field(Field::LABELS, labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= LABEL_BYTES_MAX);
     let routes = RouteAdmission {
         policy,
         shares_names: owner != LabelOwner::Service || checker.view.state.proxy().is_none(),

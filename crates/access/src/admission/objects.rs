@@ -28,6 +28,9 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
         options,
         labels,
     } = spec;
+    if !checker.check_size(spec) {
+        return;
+    }
     checker.check_name(name);
     check_labels(checker, LabelOwner::Network, labels);
     for (field, is_valid) in [
@@ -51,6 +54,9 @@ pub(super) fn check_network(checker: &mut Checker<'_>, spec: &NetworkCreate) {
 /// A template in the data reads only what its task has anyway.
 pub(super) fn check_payload(checker: &mut Checker<'_>, spec: &PayloadSpec, hosts: &[String]) {
     let PayloadSpec { name, labels, data: _, driver, templating: None | Some(Driver { name: _, options: _ }) } = spec;
+    if !checker.check_size(&(name, labels, &spec.templating)) {
+        return;
+    }
     checker.check_name(name);
     check_labels(checker, LabelOwner::Payload, labels);
     if driver.is_some() {

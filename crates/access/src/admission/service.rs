@@ -22,6 +22,9 @@ const PIDS_MAX: u64 = 16_384;
 
 pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     let ServiceSpec { name, labels, task_template, mode, update_config, rollback_config, networks, endpoint_spec } = spec;
+    if !checker.check_size(spec) {
+        return;
+    }
     checker.check_name(name);
     check_labels(checker, LabelOwner::Service, labels);
     check_template(checker, task_template);

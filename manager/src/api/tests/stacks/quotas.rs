@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::api::stack_policy;
+use swarm_access::{Principal, View};
 use swarm_types::{UpdateState, UpdateStatus};
 
 #[tokio::test]
@@ -64,10 +65,11 @@ async fn of_two_batches_from_one_state_only_one_takes_the_quota() {
     let (world, _) = shop().await;
     set_policy(&world, json!({"Quota": {"replicas": 2}})).await;
     let mut state = world.store.state();
+    let view = View { state: state.clone(), principal: Principal::local() };
     let batches = ["shop_a", "shop_b"].map(|name| {
         let spec = serde_json::from_value(service(name)).unwrap();
         let (_, mut changes) = swarm_planner::new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
-        let guards = Vec::from_iter(stack_policy::enforce(&state, &mut changes, false).unwrap());
+        let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, false).unwrap());
         Batch { by: Actor::Operator, guards, changes }
     });
     assert!(matches!(state.apply(state.applied() + 1, batches.into()).results[..], [Ok(_), Err(_)]));
@@ -85,4 +87,18 @@ async fn concurrent_writers_fill_the_quota_exactly() {
     let mut statuses = writers.join_all().await;
     statuses.sort_unstable();
     assert_eq!(statuses, [[201; 30].as_slice(), &[403; 10]].concat());
+}
+
+#[tokio::test]
+async fn ceilings_bind_all_but_admins_until_a_quota_replaces_them() {
+    let (world, deployer) = shop().await;
+    allowed(deployer.create(&service("shop_x")).await);
+    denied(deployer.scale("shop_x", 1001).await, "--replicas 1001");
+    denied(deployer.create(&with(service("shop_y"), "/Mode", json!({"ReplicatedJob": {"TotalCompletions": 1001}}))).await, "completions");
+    denied(deployer.create(&with_container(service("shop_y"), "Args", json!(["a".repeat(128 << 10)]))).await, "--field Size");
+    world.service("stackless").await;
+    denied(Client::user(&world, UserRole::Operator, None).await.scale("stackless", 1001).await, "built-in quota");
+    allowed(Client::admin(&world).scale("shop_x", 1001).await);
+    set_policy(&world, json!({"Quota": {"replicas": 2000}})).await;
+    allowed(deployer.scale("shop_x", 2000).await);
 }
