@@ -6,6 +6,7 @@ mod filters;
 mod go_json;
 mod key_case;
 mod percent;
+pub mod pinning;
 mod query;
 
 pub use filters::{FilterError, Filters};

@@ -1,10 +1,11 @@
 //! Holds the dependencies that all API handlers share.
 
-use super::{audit::RefusalLimiter, stack_policy::PolicyLocks};
+use super::{audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks};
 use crate::{
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
     logs::Logs,
+    node_streams::NodeStreams,
     store::Store,
 };
 use axum::body::Body;
@@ -56,6 +57,7 @@ pub struct Context {
     pub(super) policy_locks: Arc<PolicyLocks>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
+    pub(super) node_access: Option<NodeAccess>,
     pub(super) refusals: Arc<RefusalLimiter>,
     pub(super) external: ExternalCaClient,
     pub(super) renewal_window: RenewalWindow,
@@ -77,6 +79,7 @@ impl Context {
             policy_locks: Arc::default(),
             events,
             logs,
+            node_access: None,
             refusals: Arc::default(),
             external,
             renewal_window: RenewalWindow::default(),
@@ -88,6 +91,12 @@ impl Context {
     #[must_use]
     pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
         Self { clock_fault: Arc::new(clock_fault), ..self }
+    }
+
+    /// Lets the API port reach the containers of tasks.
+    #[must_use]
+    pub fn with_node_streams(self, streams: NodeStreams) -> Self {
+        Self { node_access: Some(NodeAccess::new(streams)), ..self }
     }
 
     #[must_use]

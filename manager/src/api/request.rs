@@ -20,6 +20,7 @@ pub(super) const UNVERSIONED: ApiVersion = ApiVersion::new(u16::MAX, 0);
 /// of the response.
 const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A header that this type reads also needs a place in `agent/src/gateway/backends/manager.rs`.
 pub(super) struct ApiRequest {
@@ -85,6 +86,11 @@ impl ApiRequest {
         parts.headers.remove(header::EXPECT);
         Request::from_parts(parts, Body::from(self.body.clone()))
     }
+}
+
+/// Takes the body of a request that has no timeout of its own.
+pub(super) async fn read_in_time(body: &mut Body) -> Result<Bytes, ApiError> {
+    Ok(tokio::time::timeout(BODY_TIMEOUT, read_bounded(std::mem::take(body))).await.map_err(|_| ApiError::Deadline)??)
 }
 
 async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {

@@ -1,7 +1,13 @@
 //! Defines the API's errors, and maps them to status codes and messages.
 
 use super::{json_chunks::JsonChunks, resolve::ResolveError, unsupported::UnsupportedFeature};
-use crate::{ca::rotation::RotationError, store::BatchTooLarge, version_gate::FeatureUnavailable};
+use crate::{
+    ca::rotation::RotationError,
+    call::CallError,
+    node_streams::{OpenError, locate::AmbiguousPrefix},
+    store::BatchTooLarge,
+    version_gate::FeatureUnavailable,
+};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -251,6 +257,21 @@ pub enum ApiError {
     LeaderLost(String),
     #[error("the leader could not store the audit record (status {0}); `swarm doctor` shows the cause")]
     AuditRecord(StatusCode),
+    #[error("No such {kind}: {input}")]
+    NoSuch { kind: &'static str, input: String },
+    #[error(transparent)]
+    AmbiguousContainer(#[from] AmbiguousPrefix),
+    /// A node is unreachable, or has responded with an error.
+    #[error("{message}")]
+    Node { status: StatusCode, message: String },
+    #[error("could not pass the request to the node: {0}")]
+    NodeRequest(http::Error),
+    #[error("the response of the node is incomplete or invalid")]
+    NodeResponse,
+    #[error("the connection to the node broke; the request may have taken effect")]
+    NodeLost,
+    #[error("the label swarm.api gives each task its own socket at {0}; remove the mount with this target, or the label")]
+    SocketMount(String),
     #[error("context deadline exceeded")]
     Deadline,
     /// The batch exceeds the size limit. Nothing was stored.
@@ -290,6 +311,10 @@ impl ApiError {
             Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::Node { status, .. } => WireFormat::Plain(*status),
+            Self::NodeResponse | Self::NodeLost => WireFormat::Plain(StatusCode::BAD_GATEWAY),
             Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
             Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
             Self::Body(_)
@@ -379,6 +404,13 @@ impl ApiError {
             WireFormat::Rpc(code) => format!("rpc error: code = {code:?} desc = {self}"),
             WireFormat::Plain(_) => self.to_string(),
         }
+    }
+}
+
+impl From<OpenError> for ApiError {
+    fn from(error: OpenError) -> Self {
+        let CallError { status, message, .. } = error.into();
+        if status == StatusCode::FORBIDDEN { Denial(message).into() } else { Self::Node { status, message } }
     }
 }
 

@@ -128,9 +128,8 @@ async fn start(
     if member.finished && !member.forcing {
         raft.suspend();
     }
-    let Modules { handlers, leader_client, events, context, port: api_port } =
-        Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
-    let Handlers { store, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
+    let Modules { handlers, leader_client, events, context } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
+    let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();
     let addresses = watch::Sender::new(ManagerAddresses { listen, advertise, ..ManagerAddresses::default() });

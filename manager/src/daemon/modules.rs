@@ -19,7 +19,6 @@ pub(super) struct Modules {
     pub(super) leader_client: Arc<LeaderClient>,
     pub(super) events: EventLog,
     pub(super) context: api::Context,
-    pub(super) port: api::Port,
 }
 
 impl Modules {
@@ -37,18 +36,19 @@ impl Modules {
         let context = context.with_external_ca(ca::ExternalCaClient::new(Arc::clone(peers))).with_clock(move || clock.clock_fault());
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
-        let port = api::Port::new(context.clone());
+        let streams = NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
         let handlers = Handlers {
             raft: RaftRoutes { node: raft.clone(), membership, node_id },
             ca: authority,
             dispatcher,
             logs,
-            streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
+            port: api::Port::new(context.clone().with_node_streams(streams.clone())),
+            streams,
             api: api::router(context.clone()),
             store,
             cluster_id: cluster_id.to_string(),
             node_id,
         };
-        Self { handlers, leader_client, events, context, port }
+        Self { handlers, leader_client, events, context }
     }
 }

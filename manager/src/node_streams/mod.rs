@@ -5,12 +5,12 @@
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
 //! Invariants:
-//! - Only the local agent opens a stream to a gateway, and only the called node can accept it.
+//! - Only the local agent or the API port opens a stream to a gateway, and only the called node can accept it.
 //! - A stream ends when the cluster forbids remote access or removes the node.
-//! - The manager neither parses nor queues the bytes of a stream.
+//! - This module neither parses nor queues the bytes of a stream.
 
 mod images;
-mod locate;
+pub(crate) mod locate;
 pub(crate) mod routes;
 
 pub use routes::private_router;
@@ -20,9 +20,11 @@ use crate::{
     store::Store,
 };
 use axum::body::Body;
-use futures_util::{StreamExt as _, future::BoxFuture};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use std::{
     collections::HashMap,
+    io,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -30,12 +32,14 @@ use swarm_protocol::{
     images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, NodeSummary, OpenStreamQuery},
 };
+use swarm_rpc::node_stream::{ByteStream, QUEUED_CHUNKS_MAX, node_stream};
 use swarm_state::State;
 use swarm_types::{NodeId, NodeState, StreamId, limits::truncate_status_text};
 use tokio::{
-    sync::oneshot,
+    sync::{mpsc, oneshot},
     time::{sleep, timeout},
 };
+use tokio_stream::wrappers::ReceiverStream;
 
 /// Longer than a node needs to notice the loss of its manager and to open a session with another one.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,7 +59,7 @@ pub trait StreamLink: Send + Sync {
 
 /// The texts name a node by its hostname.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum OpenError {
+pub(crate) enum OpenError {
     #[error("remote access is off in this swarm; turn it on with \"swarm update --remote-access=on\"")]
     ClusterForbids,
     #[error("node {0} forbids remote access in the configuration of its agent")]
@@ -92,6 +96,26 @@ impl NodeStreams {
     #[must_use]
     pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
         Self { store, link, events, pending: Arc::default(), image_searches: Arc::default() }
+    }
+
+    /// Opens a stream from this manager to the gateway of a node. Calls `on_break` if the stream breaks.
+    pub(crate) async fn connect(
+        &self,
+        node: NodeId,
+        on_break: impl FnOnce(&io::Error) + Send + 'static,
+    ) -> Result<Box<dyn ByteStream>, OpenError> {
+        let (chunks_tx, to_node) = chunk_channel();
+        Ok(byte_stream(self.open(OpenStreamQuery { node, wait: true }, to_node).await?, chunks_tx, on_break))
+    }
+
+    /// Opens a stream to the gateway of this manager's own node, also while the cluster forbids remote access. It is not for containers.
+    pub(crate) async fn connect_own_node(
+        &self,
+        node: NodeId,
+        on_break: impl FnOnce(&io::Error) + Send + 'static,
+    ) -> Result<Box<dyn ByteStream>, OpenError> {
+        let (chunks_tx, to_node) = chunk_channel();
+        Ok(byte_stream(self.call(OpenStreamQuery { node, wait: true }, None, to_node).await?, chunks_tx, on_break))
     }
 
     /// Opens a stream to the gateway of a node, and returns its bytes.
@@ -173,6 +197,20 @@ impl NodeStreams {
         let time = time_nano.div_euclid(1_000_000_000);
         self.events.add([ClusterEvent { kind, action: "remote_access", actor, scope: "swarm", time, time_nano, stack: None }]);
     }
+}
+
+/// Returns the sending half of a [`byte_stream`], and the body that carries its chunks.
+pub(crate) fn chunk_channel() -> (mpsc::Sender<Bytes>, Body) {
+    let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    (chunks_tx, Body::from_stream(ReceiverStream::new(chunks_rx).map(io::Result::Ok)))
+}
+
+pub(crate) fn byte_stream(
+    incoming: Body,
+    chunks_tx: mpsc::Sender<Bytes>,
+    on_break: impl FnOnce(&io::Error) + Send + 'static,
+) -> Box<dyn ByteStream> {
+    node_stream(incoming.into_data_stream().map_err(io::Error::other), chunks_tx, on_break)
 }
 
 /// Withdraws a pending stream on drop.

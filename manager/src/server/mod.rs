@@ -8,6 +8,7 @@ mod connections;
 mod dispatcher_routes;
 mod logs_routes;
 mod request_limits;
+mod task_socket_routes;
 
 pub use connections::{LiveTls, serve};
 
@@ -39,7 +40,7 @@ use tokio::net::TcpListener;
 use tower::ServiceExt;
 
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
-const STREAM_PATHS: [&str; 3] = [paths::SESSION, paths::LOGS, paths::STREAM];
+const STREAM_PATHS: [&str; 4] = [paths::SESSION, paths::TASK_SOCKET, paths::LOGS, paths::STREAM];
 
 /// Binds the port. The error for an occupied port has Docker's wording, which scripts compare.
 pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
@@ -59,6 +60,8 @@ pub struct Handlers {
     pub streams: NodeStreams,
     /// The Docker API, for requests that other managers forward.
     pub api: Router,
+    /// Serves the service accounts.
+    pub port: crate::api::Port,
     pub store: Store,
     /// The O that a caller's certificate must have.
     pub cluster_id: String,
@@ -90,6 +93,11 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         route(paths::CONNECTED_NODES, Permission::Node, post(dispatcher_routes::connected_nodes).with_state(dispatcher.clone())),
         route(paths::LOGS, Permission::Node, post(logs_routes::stream_logs).with_state(handlers.logs.clone())),
         route(paths::STREAM, Permission::Node, post(stream_routes::accept).with_state(handlers.streams.clone())),
+        route(
+            paths::TASK_SOCKET,
+            Permission::Node,
+            post(task_socket_routes::serve_task).with_state((handlers.store.clone(), handlers.port.clone())),
+        ),
         route(paths::IMAGES_FIND, Permission::Node, post(stream_routes::find_image).with_state(handlers.streams.clone())),
         route(paths::IMAGES_FETCH, Permission::Node, post(stream_routes::fetch_image).with_state(handlers.streams.clone())),
         route(paths::IMAGES_NEEDED, Permission::Node, post(stream_routes::needed_images).with_state(handlers.streams.clone())),

@@ -90,12 +90,14 @@ async fn world() -> World {
     leader_client.set_dispatcher(dispatcher.clone());
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let events = swarm_manager::events::EventLog::default();
+    let context = api::Context::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, id(1), events.clone(), logs.clone());
     let handlers = Handlers {
         raft: RaftRoutes { node, membership, node_id: id(1) },
         ca: ca::Authority::new(store.clone(), peers, 1),
         dispatcher,
         streams: NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone()),
-        api: api::router(api::Context::new(store.clone(), leader_client as Arc<_>, id(1), events, logs.clone())),
+        api: api::router(context.clone()),
+        port: api::Port::new(context),
         logs,
         store,
         cluster_id: cluster_id.to_string(),

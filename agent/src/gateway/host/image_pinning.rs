@@ -21,19 +21,13 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use swarm_engine_api::pinning::{IMAGE_POINTER, omits_pinning, pin_image};
 use swarm_protocol::{
     Caller,
     images::{ImageName, SearchKind},
     node_stream::REGISTRY_ONLY_FLAG,
 };
-use swarm_types::{
-    Platform,
-    distribution::{Distribution, unpinned_warning},
-};
-
-const IMAGE_POINTER: &str = "/TaskTemplate/ContainerSpec/Image";
-/// From this major version on, `docker service update --image` does not ask for the digest.
-const FIRST_CLIENT_WITHOUT_PINNING: u32 = 29;
+use swarm_types::{Platform, distribution::Distribution};
 
 pub(crate) struct ImagePinning {
     pub(crate) engine: Arc<Engine>,
@@ -63,7 +57,8 @@ impl ImagePinning {
         caller: &Caller,
     ) -> Result<Response<Body>, ApiError> {
         let is_rollback = query_pairs(&target.query).iter().any(|(key, value)| key == "rollback" && value == "previous");
-        if is_rollback || !omits_pinning(request.headers()) || self.membership.view().manager != ManagerView::Ready {
+        let is_unpinned = request.headers().get(header::USER_AGENT).is_some_and(|agent| omits_pinning(agent.as_bytes()));
+        if is_rollback || !is_unpinned || self.membership.view().manager != ManagerView::Ready {
             return self.manager.forward(request, target, caller).await;
         }
         let (mut head, incoming) = request.into_parts();
@@ -71,16 +66,8 @@ impl ImagePinning {
         let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let mut warning = None;
         if let Some((name, stored)) = self.changed_tag(&spec, target, caller).await {
-            match self.resolve_tag(&name, &head.headers).await {
-                Some(distribution) => bytes = pin_spec(&mut spec, &name, &distribution).to_string().into(),
-                // Without its pin the next such update would change nothing, and could not be told from one that names no image.
-                None if stored.starts_with(&format!("{name}@")) => {
-                    spec["TaskTemplate"]["ContainerSpec"]["Image"] = stored.into();
-                    bytes = spec.to_string().into();
-                    warning = Some(format!("image {name} could not be accessed on a registry, so the service keeps its digest"));
-                }
-                None => warning = Some(unpinned_warning(&name.to_string())),
-            }
+            warning = pin_image(&mut spec, &name.to_string(), &stored, self.resolve_tag(&name, &head.headers).await);
+            bytes = spec.to_string().into();
         }
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
         let response = self.manager.forward_with_body(Request::from_parts(head, reply::full(bytes)), target, caller).await?;
@@ -123,21 +110,4 @@ impl ImagePinning {
         };
         pinned.await.inspect_err(|error| tracing::warn!(image = %name, error = %chain(error), "could not pin an image")).ok()?
     }
-}
-
-/// The spec must have an image.
-fn pin_spec<'a>(spec: &'a mut Value, name: &ImageName, distribution: &Distribution) -> &'a Value {
-    let task = &mut spec["TaskTemplate"];
-    task["ContainerSpec"]["Image"] = format!("{name}@{}", distribution.descriptor.digest).into();
-    let platforms = distribution.platforms();
-    // The manager rejects a placement of another type.
-    if !platforms.is_empty() && (task["Placement"].is_object() || task["Placement"].is_null()) {
-        task["Placement"]["Platforms"] = json!(platforms);
-    }
-    spec
-}
-
-fn omits_pinning(headers: &HeaderMap) -> bool {
-    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.strip_prefix("Docker-Client/"));
-    version.and_then(|version| version.split('.').next()?.parse::<u32>().ok()).is_some_and(|major| major >= FIRST_CLIENT_WITHOUT_PINNING)
 }

@@ -95,13 +95,14 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
     leader_client.set_dispatcher(dispatcher.clone());
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-    let docker_api = api::router(api::Context::new(
+    let context = api::Context::new(
         setup.bug.map_or_else(|| store.clone(), |bug| bug.store(&store)),
         Arc::clone(&leader_client) as Arc<_>,
         node_id(host_index),
         swarm_manager::events::EventLog::default(),
         logs.clone(),
-    ));
+    );
+    let docker_api = api::router(context.clone());
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
@@ -109,6 +110,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs,
         streams: swarm_manager::node_streams::NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, Default::default()),
         api: docker_api.clone(),
+        port: api::Port::new(context),
         store: store.clone(),
         cluster_id: cluster_id().to_string(),
         node_id: node_id(host_index),

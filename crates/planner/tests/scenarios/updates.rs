@@ -592,3 +592,14 @@ fn a_paused_update_leaves_one_task_in_a_slot_that_an_earlier_update_started() {
     assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
     assert_eq!(world.running("web"), 2, "{}", world.tasks("web"));
 }
+
+#[test]
+fn each_change_of_the_service_account_replaces_the_tasks() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    for role in [Some("viewer"), Some("operator"), None] {
+        let old = world.newest("web.1").id;
+        world.update("web", |spec| spec.labels = role.map(|role| ("swarm.api".into(), role.into())).into_iter().collect());
+        world.settle_for(60);
+        assert_ne!(world.newest("web.1").id, old, "{role:?}");
+    }
+}

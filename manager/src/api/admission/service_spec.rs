@@ -2,9 +2,12 @@
 
 use super::templates;
 use crate::api::{ApiError, unsupported};
+use std::path::Path;
 use swarm_planner::parse_constraints;
+use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 use swarm_types::{
-    EndpointMode, ReplicatedService, ServiceSpec,
+    ContainerSpec, EndpointMode, ReplicatedService, ServiceSpec,
+    access::ServiceAccount,
     validate::{
         MalformedSpec, check_container, check_container_form, check_endpoint, check_engine_networks, check_mode, check_mode_form,
         check_references, check_resources, check_resources_form, check_restart, check_service_name, check_update,
@@ -82,5 +85,15 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
     let expanded = templates::expand_sample(spec).map_err(ApiError::Template)?;
     check_references(&expanded)?;
+    check_socket_target(spec, &expanded)?;
     Ok(check_container(&expanded)?)
+}
+
+fn check_socket_target(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), ApiError> {
+    // In most images `/var/run` is a link to `/run`.
+    let targets = [TASK_SOCKET_TARGET, "/run/docker.sock"].map(Path::new);
+    match container.mounts.iter().find(|mount| targets.contains(&Path::new(&mount.target))) {
+        Some(mount) if ServiceAccount::rights(&spec.labels).is_some() => Err(ApiError::SocketMount(mount.target.clone())),
+        _ => Ok(()),
+    }
 }

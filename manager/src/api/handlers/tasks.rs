@@ -38,7 +38,7 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 }
 
 /// Docker omits the runtime of container tasks.
-fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
+pub(crate) fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
     let mut api_task = view.state.api_task(task)?;
     view.redact(&mut api_task.spec);
     if api_task.spec.network_attachment_spec.is_none() {

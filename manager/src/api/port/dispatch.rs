@@ -3,6 +3,7 @@
 use super::{
     Port,
     authentication::{Client, LOGIN_ACTION},
+    containers::distribution::{add_warning, pin_update},
     open_request::OpenRequest,
     request::{PortRequest, new_record},
     routes::{self, Route},
@@ -55,7 +56,8 @@ pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<B
         }
         result?
     } else if path != AUDIT_RECORDS_PATH && endpoints::find(&method, request.uri().path()).is_ok() {
-        serve_endpoint(port, &client, request, &open).await
+        let warning = Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
+        add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
     } else {
         return refuse("; an admin of the host can use its local socket, or a context with ssh://").await;
     };

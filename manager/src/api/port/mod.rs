@@ -17,6 +17,7 @@ mod limits;
 mod open_request;
 mod request;
 
+pub(super) mod containers;
 pub(super) mod routes;
 mod system;
 

@@ -1,6 +1,11 @@
 //! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves them.
 
-use super::{authentication::LOGIN_ACTION, request::PortRequest, system};
+use super::{
+    authentication::LOGIN_ACTION,
+    containers::{describe, distribution, exec, relay},
+    request::PortRequest,
+    system,
+};
 use crate::api::status::ApiResult;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
@@ -14,6 +19,19 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()),
     route("GET", "/networks/host", "network.inspect", Right::Read, |_| system::engine_network("host").boxed()),
     route("GET", "/networks/bridge", "network.inspect", Right::Read, |_| system::engine_network("bridge").boxed()),
+    route("GET", "/containers/json", "container.list", Right::Read, |call| describe::list(call).boxed()),
+    route("GET", "/containers/{id}/json", "container.inspect", Right::Read, |call| describe::inspect(call).boxed()),
+    route("GET", "/containers/{id}/stats", "task.stats", Right::Read, |call| relay::stats(call).boxed()),
+    route("GET", "/containers/{id}/logs", "task.logs", Right::Logs, |call| relay::logs(call).boxed()),
+    route("GET", "/containers/{id}/top", "task.top", Right::Exec, |call| relay::top(call).boxed()),
+    route("HEAD", "/containers/{id}/archive", "task.stat", Right::Exec, |call| relay::archive(call).boxed()),
+    route("GET", "/containers/{id}/archive", "task.copy-from", Right::Exec, |call| relay::archive(call).boxed()),
+    route("PUT", "/containers/{id}/archive", "task.copy-to", Right::Exec, |call| relay::archive(call).boxed()),
+    route("POST", "/containers/{id}/exec", "task.exec", Right::Exec, |call| exec::create(call).boxed()),
+    route("POST", "/exec/{id}/start", "task.exec", Right::Exec, |call| exec::start(call).boxed()),
+    route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed()),
+    route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed()),
+    route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed()),
 ];
 
 type Handler = fn(PortRequest) -> BoxFuture<'static, ApiResult>;

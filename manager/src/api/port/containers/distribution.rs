@@ -1,0 +1,106 @@
+//! Resolves the tag of an image to a digest, through the engine of this manager's host.
+
+use super::node_request::{connect_own_node, read_json, send};
+use crate::api::{
+    ApiError, Context,
+    port::request::PortRequest,
+    request::read_in_time,
+    resolve,
+    serve::current_state,
+    status::{ApiResult, json},
+};
+use axum::{body::Body, response::Response};
+use http::{HeaderMap, Method, Request, StatusCode, header};
+use serde_json::{Value, json};
+use swarm_access::{Denial, Principal, View, missing_registry_grant};
+use swarm_engine_api::{
+    Query,
+    pinning::{IMAGE_POINTER, omits_pinning, pin_image},
+};
+use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG, restriction::may_use_image_copy};
+use swarm_types::{
+    access::{Grants, Right},
+    validate::{ImageReference, InvalidSpec},
+};
+
+pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
+    let distribution = resolve_image(&call.context, &call.view, &call.target, call.http.headers());
+    json(StatusCode::OK, &distribution.await?)
+}
+
+async fn resolve_image(context: &Context, view: &View, image: &str, headers: &HeaderMap) -> ApiResult<Value> {
+    let (name, reference) =
+        ImageName::parse(image).zip(ImageReference::parse(image).ok()).ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
+    let query = if check_image(view, &name, &reference)? { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
+    let mut request = Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
+    if let Some(credentials) = headers.get(headers::REGISTRY_AUTH) {
+        request = request.header(headers::REGISTRY_AUTH, credentials);
+    }
+    let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
+    read_json(send(connect_own_node(context, view).await?, request).await?).await
+}
+
+/// Checks that a stack of the client may name the registry. Returns whether one may also use the copy of a node.
+fn check_image(view: &View, name: &ImageName, reference: &ImageReference) -> Result<bool, Denial> {
+    let View { state, principal } = view;
+    if principal.is_cluster_admin() {
+        return Ok(true);
+    }
+    let no_grants = Grants::default();
+    let policies = state.access().policies().filter(|policy| principal.rights.covers(Some(&policy.name)));
+    let mut stacks: Vec<_> = policies.map(|policy| (policy.name.as_str(), &policy.grants)).collect();
+    stacks.extend(principal.rights.stacks.iter().map(|stack| (stack.as_str(), &no_grants)));
+    if let Some(grant) = missing_registry_grant(&no_grants, reference)
+        && stacks.iter().all(|(_, grants)| missing_registry_grant(grants, reference).is_some())
+    {
+        let command = Grants([grant].into()).command(principal.rights.stacks.first().map_or("STACK", String::as_str));
+        return Err(Denial(format!("{principal} may not use the registry {}; an admin grants it with `{command}`", reference.domain)));
+    }
+    // A deployer of the whole cluster may create the stack that owns the repository.
+    Ok(principal.rights.cluster || stacks.iter().any(|(stack, grants)| may_use_image_copy(stack, grants, name)))
+}
+
+/// Pins the changed image in a service update, for the clients that omit it. Returns a warning for [`add_warning`].
+///
+/// It leaves every other request unchanged, and every refusal to the endpoint.
+pub(in crate::api::port) async fn pin_update(
+    context: &Context,
+    subject: Subject,
+    path: &str,
+    request: &mut Request<Body>,
+) -> ApiResult<Option<String>> {
+    let Some(target) = path.strip_prefix("/services/").and_then(|rest| rest.strip_suffix("/update")) else { return Ok(None) };
+    let is_unpinned = request.headers().get(header::USER_AGENT).is_some_and(|agent| omits_pinning(agent.as_bytes()));
+    if !is_unpinned
+        || request.method() != Method::POST
+        || Query::parse(request.uri().query().unwrap_or_default()).get("rollback") == "previous"
+    {
+        return Ok(None);
+    }
+    let bytes = read_in_time(request.body_mut()).await?;
+    let mut spec: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    *request.body_mut() = bytes.into();
+    let state = current_state(context).await?;
+    let view = View { principal: Principal::of(&state, subject, crate::now())?, state };
+    let Some((name, stored)) = changed_tag(&view, target, &spec) else { return Ok(None) };
+    let distribution = resolve_image(context, &view, &name, request.headers());
+    let distribution = distribution.await.inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
+    let warning = pin_image(&mut spec, &name, stored, distribution.ok().and_then(|value| serde_json::from_value(value).ok()));
+    *request.body_mut() = spec.to_string().into();
+    Ok(warning)
+}
+
+/// Returns the image of the spec and the stored one, if the former has no digest, they differ, and the client may change it.
+fn changed_tag<'a>(view: &'a View, service: &str, spec: &Value) -> Option<(String, &'a str)> {
+    let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
+    let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
+    let stored = &resolve::service(view, service).ok()?.current.spec.task_template.container_spec.as_ref()?.image;
+    (stored != image && view.principal.rights.has(Right::Deploy)).then(|| (name.to_string(), stored.as_str()))
+}
+
+pub(in crate::api::port) async fn add_warning(response: Response, warning: Option<String>) -> ApiResult {
+    let Some(warning) = warning.filter(|_| response.status().is_success()) else { return Ok(response) };
+    let mut warnings = read_json::<Value>(response).await?["Warnings"].as_array().cloned().unwrap_or_default();
+    warnings.push(warning.into());
+    json(StatusCode::OK, &json!({"Warnings": warnings}))
+}

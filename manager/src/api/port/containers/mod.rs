@@ -1,0 +1,17 @@
+//! Serves the containers of tasks, and the other requests that need the engine of a node.
+//!
+//! Invariants:
+//! - A name resolves only among the tasks that the client sees, and a request reaches only the node of that task.
+//! - The manager builds each request to a node anew, and sends it alone on its stream.
+//! - An exec or a copy has its audit record before the node receives it.
+
+pub(super) mod describe;
+pub(super) mod distribution;
+pub(super) mod exec;
+pub(super) mod relay;
+
+mod exec_id;
+mod node_request;
+mod task_container;
+
+pub(in crate::api) use node_request::NodeAccess;
