@@ -217,6 +217,21 @@ async fn only_managers_call_nodes_and_only_the_private_socket_opens_streams() {
     }
 }
 
+#[tokio::test]
+async fn only_the_node_of_a_task_speaks_for_it() {
+    let world = world().await;
+    let spec = swarm_fixtures::spec(swarm_types::SpecId::from_random([1; 16]));
+    let mut task = swarm_fixtures::task(swarm_types::TaskId::from_random([1; 16]), spec.id, Timestamp::default());
+    task.node_id = Some(id(2));
+    let path = format!("{}?task={}", paths::TASK_SOCKET, task.id);
+    let changes = vec![Change::create(Object::Spec(Arc::new(spec))), Change::create(Object::Task(Arc::new(task)))];
+    world.store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.expect("recorded");
+    for (caller, status) in [(Caller::Worker, StatusCode::OK), (Caller::DemotedManager, StatusCode::FORBIDDEN)] {
+        let request = Request::post(&path).body(Body::empty()).expect("a request");
+        assert_eq!(caller.peers(&world).send(&world.addr.to_string(), request).await.expect("responds").status(), status, "{caller:?}");
+    }
+}
+
 type RaftResult = Result<VoteResponse<u64>, RaftError<u64, Infallible>>;
 
 /// A vote with the highest term would make further elections impossible.

@@ -3,10 +3,12 @@
 //! The API port is on. Each check has its own users and stacks, and removes its services.
 
 mod admission;
+mod containers;
 mod deploying;
 mod isolation;
 mod policies;
 mod roles;
+mod service_accounts;
 mod shell;
 
 use anyhow::Result;
@@ -29,6 +31,10 @@ const CHECKS: &[Check<Cluster>] = &[
     ("admission and the proxy follow the grant of a host", admission::routes_follow_grants),
     ("a quota limits growth only", policies::quota_limits_growth),
     ("the guide passes", deploying::guide_passes),
+    ("containers: only an operator enters a task", containers::only_an_operator_enters_a_task),
+    ("containers: a deployer pins only its own images", containers::a_deployer_pins_only_its_own_images),
+    ("service accounts: Prometheus discovers its stack from a worker", service_accounts::prometheus_discovers_its_stack),
+    ("service accounts: a socket has the rights of the label", service_accounts::a_socket_has_the_rights_of_the_label),
     // This check removes a manager, so it is the last.
     ("an election and a restore change no right", policies::election_and_restore_keep_rights),
 ];
