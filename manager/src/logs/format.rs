@@ -38,12 +38,13 @@ impl Origin {
 pub(super) struct LogFormat {
     timestamps: bool,
     details: bool,
+    hides_attributes: bool,
     framed: bool,
 }
 
 impl LogFormat {
     pub(super) fn new(query: &LogQuery) -> Self {
-        Self { timestamps: query.timestamps, details: query.details, framed: query.framed }
+        Self { timestamps: query.timestamps, details: query.details, hides_attributes: query.hides_attributes, framed: query.framed }
     }
 
     /// Formats a node's entries and returns the time of the last one. Each input entry starts with its time. With `details`, the log
@@ -59,7 +60,7 @@ impl LogFormat {
                 continue;
             }
             let (attributes, text) = split_at_space(text).ok_or(InvalidEntry)?;
-            if attributes.is_empty() {
+            if attributes.is_empty() || self.hides_attributes {
                 self.put(output, &[time[0], time[1], origin.0.as_bytes(), b" ", text], out);
             } else {
                 let all = origin.merge(std::str::from_utf8(attributes).map_err(|_| InvalidEntry)?);
@@ -122,7 +123,7 @@ mod tests {
         let mut entry = BytesMut::new();
         let mut out = BytesMut::new();
         put_entry(1, &[text.as_bytes()], &mut entry);
-        LogFormat { timestamps, details, framed }.write(&entry, &origin(), &mut out)?;
+        LogFormat { timestamps, details, hides_attributes: false, framed }.write(&entry, &origin(), &mut out)?;
         Ok(String::from_utf8_lossy(&out).into_owned())
     }
 
@@ -144,13 +145,21 @@ mod tests {
     }
 
     #[test]
+    fn hidden_attributes_leave_the_origin() {
+        let [mut entry, mut out] = [BytesMut::new(), BytesMut::new()];
+        put_entry(1, &[format!("{TIME} KEY=value a\n").as_bytes()], &mut entry);
+        LogFormat { timestamps: false, details: true, hides_attributes: true, framed: false }.write(&entry, &origin(), &mut out).unwrap();
+        assert_eq!(out, format!("{} a\n", origin().0));
+    }
+
+    #[test]
     fn entries_without_a_time_are_rejected() {
         for text in ["", "a b\n", "nospace", &format!("{} x", "1".repeat(99))] {
             assert_eq!(written(true, false, true, text), Err(InvalidEntry), "{text:?}");
         }
         assert_eq!(written(true, true, true, &format!("{TIME} a")), Err(InvalidEntry), "no details");
         let mut out = BytesMut::new();
-        let format = LogFormat { timestamps: true, details: false, framed: true };
+        let format = LogFormat { timestamps: true, details: false, hides_attributes: false, framed: true };
         assert_eq!(format.write(&[1, 0, 0, 0, 0, 0, 0, 9, b'a'], &origin(), &mut out), Err(InvalidEntry), "cut off");
         assert_eq!(format.write(&[], &origin(), &mut out), Err(InvalidEntry));
     }

@@ -19,6 +19,8 @@ pub struct LogQuery {
     pub timestamps: bool,
     /// Prefix each entry with its origin and its log driver's attributes.
     pub details: bool,
+    /// Omit the log driver's attributes, which may hold the values of environment variables.
+    pub hides_attributes: bool,
     /// Add Docker's frame header to each entry. Services with a TTY have none.
     pub framed: bool,
     /// Zero selects all entries.

@@ -44,6 +44,7 @@ fn query() -> LogQuery {
     LogQuery {
         source: LogSource::Service(service()),
         follow: false,
+        hides_attributes: false,
         stdout: true,
         stderr: true,
         timestamps: false,

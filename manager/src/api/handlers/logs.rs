@@ -15,7 +15,7 @@ use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
 use std::{convert::Infallible, time::Duration};
 use swarm_access::View;
-use swarm_types::{ContainerSpec, TaskSpec, Timestamp};
+use swarm_types::{ContainerSpec, TaskSpec, Timestamp, access::Right};
 
 /// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
 const RAW: &str = "application/vnd.docker.raw-stream";
@@ -27,7 +27,7 @@ pub(crate) fn service_logs(context: &Context, request: &ApiRequest, view: &View)
     check_outputs(request)?;
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;
-    stream(context, request, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
+    stream(context, request, view, LogSource::Service(service.id), container(&service.current.spec.task_template)?)
 }
 
 pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -35,7 +35,7 @@ pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) ->
     require_cluster(&view.state)?;
     let task = resolve::task(view, &request.target)?;
     let spec = view.state.spec(task.spec).ok_or(LogsError::NoContainer)?;
-    stream(context, request, LogSource::Task(task.id), container(&spec.template)?)
+    stream(context, request, view, LogSource::Task(task.id), container(&spec.template)?)
 }
 
 fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
@@ -48,7 +48,7 @@ fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
     any.then_some(()).ok_or(LogsError::NoOutput)
 }
 
-fn stream(context: &Context, request: &ApiRequest, source: LogSource, container: &ContainerSpec) -> ApiResult {
+fn stream(context: &Context, request: &ApiRequest, view: &View, source: LogSource, container: &ContainerSpec) -> ApiResult {
     let query = LogQuery {
         source,
         follow: request.query.lenient_flag("follow"),
@@ -56,6 +56,7 @@ fn stream(context: &Context, request: &ApiRequest, source: LogSource, container:
         stderr: request.query.lenient_flag("stderr"),
         timestamps: request.query.lenient_flag("timestamps"),
         details: request.query.lenient_flag("details"),
+        hides_attributes: !view.principal.rights.has(Right::Env),
         framed: !container.tty,
         tail: parse_tail(request.query.get("tail"))?,
         since: parse_since(request.query.get("since"))?,
