@@ -3,7 +3,7 @@
 use crate::cli::{Cli, decode};
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::query::Filters;
 use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use crate::times;
@@ -56,11 +56,21 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
         [("user", args.user.as_deref()), ("stack", args.stack.as_deref()), ("since", since.as_deref()), ("follow", follows.then_some("1"))];
     let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let path = Filters::default().url("/swarm/audit", &query);
+    warn_if_off(cli).await;
     if !follows {
         return print_records(&cli.api.get_text(&path).await?, format);
     }
     cli.api.for_each_line(&path, |line| print_records(line, format)).await?;
     Err("the manager ended the stream; continue with --since".into())
+}
+
+/// Only an admin of the cluster can read the setting.
+async fn warn_if_off(cli: &Cli) {
+    // `/info` fails on a local socket while dockerd is down, which must not hide the log.
+    let cluster = cli.api.swarm_info().await.ok().and_then(|info| info.cluster);
+    if cluster.is_some_and(|cluster| !cluster.spec.audit.unwrap_or(cluster.spec.api.is_some())) {
+        warn("The audit log is off. Turn it on with 'swarm update --audit=on'.");
+    }
 }
 
 fn print_records(json_lines: &str, format: &str) -> CliResult {

@@ -17,7 +17,11 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     let mut violations: Vec<Violation> = cli.api.post(&check_path(name), &to_request(stack)).await?;
     let status: Option<StackStatus> = cli.api.find(&stack_path(name)).await?;
     let grants = status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
-    let images = stream::iter(&stack.services).map(|service| check_image(&service.spec, name, &grants, cli));
+    // The manager would refuse to ask a registry without a grant.
+    let is_refused =
+        |spec: &ServiceSpec| violations.iter().any(|found| found.field == "Image" && found.object == format!("service {}", spec.name));
+    let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
+    let images = stream::iter(specs).map(|spec| check_image(spec, name, &grants, cli));
     violations.extend(images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten());
     if violations.is_empty() {
         return print_line(&format!("Stack {name} needs no further grant."));

@@ -66,7 +66,7 @@ impl ClientError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No daemon listens at the address, or connecting timed out.
-    #[error("Cannot connect to swarm-agent at {endpoint}. Is swarm-agent running? Check `systemctl status swarm-agent`.")]
+    #[error("Cannot connect to swarm-agent at {endpoint}. {}", unreachable_advice(endpoint))]
     Unreachable {
         endpoint: String,
         #[source]
@@ -95,4 +95,12 @@ pub enum ConnectError {
         #[source]
         source: Arc<io::Error>,
     },
+}
+
+fn unreachable_advice(endpoint: &str) -> &'static str {
+    if endpoint.starts_with("tcp://") {
+        "Check that the host is up, that a firewall allows the port, and that the port is on (`swarm update --api=on`)."
+    } else {
+        "Is swarm-agent running? Check `systemctl status swarm-agent`."
+    }
 }

@@ -195,7 +195,10 @@ async fn connect_errors_name_the_endpoint() {
     let error = Client::new(Endpoint::parse(&free.to_string(), None).unwrap()).ping().await;
     assert_eq!(
         error.unwrap_err().to_string(),
-        format!("Cannot connect to swarm-agent at tcp://{free}. Is swarm-agent running? Check `systemctl status swarm-agent`.")
+        format!(
+            "Cannot connect to swarm-agent at tcp://{free}. Check that the host is up, that a firewall allows the port, \
+             and that the port is on (`swarm update --api=on`)."
+        )
     );
 }
 
