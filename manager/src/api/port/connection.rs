@@ -18,7 +18,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::future::BoxFuture;
-use http::Request;
+use http::{Method, Request};
 use hyper::{
     body::{Body as _, Incoming},
     service::Service,
@@ -145,8 +145,13 @@ impl Service<Request<Incoming>> for ConnectionService {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let Self { connection, handlers } = self.clone();
         Box::pin(async move {
+            let is_head = request.method() == Method::HEAD;
             let mut response = connection.respond(request.map(Body::new)).await.into_response();
             add_server_headers(&mut response);
+            // hyper drops this body only in HTTP/1.
+            if is_head {
+                *response.body_mut() = Body::empty();
+            }
             drop(handlers);
             Ok(response)
         })

@@ -60,6 +60,8 @@ async fn a_user_who_rotates_itself_gets_the_new_credential_beside_a_stream_that_
     let old = create_user(&world, "ann", of_stack("admin", "shop"), "certificate").await;
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(dialer.connect(&old).await.unwrap())).await.unwrap();
     tokio::spawn(connection);
+    let ping = sender.send_request(new_request(&old, "HEAD https://localhost/_ping", &Value::Null)).await.unwrap();
+    assert_eq!(read(ping.map(Body::new)).await, (StatusCode::OK, Value::Null));
     let events = sender.send_request(new_request(&old, "GET https://localhost/events", &Value::Null)).await.unwrap();
     let rotated = sender.send_request(new_request(&old, "POST https://localhost/swarm/users/ann/rotate", &json!({}))).await.unwrap();
     let new = serde_json::from_value(read(rotated.map(Body::new)).await.1).unwrap();
