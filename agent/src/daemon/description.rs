@@ -6,9 +6,11 @@
 use crate::{
     chain,
     executor::{Executor, ExecutorError},
+    identity::{address::Interface, interfaces::interfaces},
+    network::is_driver_name,
     watch_ext::send_if_changed,
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use swarm_types::{GenericResource, Labels, NodeDescription};
 use tokio::{
     sync::watch,
@@ -109,14 +111,50 @@ impl DescriptionLoop {
         description.hostname.clone_from(&self.hostname);
         description.engine.labels.extend(self.labels.clone());
         description.resources.generic_resources.extend_from_slice(&self.generic_resources);
+        description.addresses = interfaces().map(|interfaces| host_addresses(&interfaces)).unwrap_or_else(|error| {
+            tracing::warn!(%error, "could not list the host's addresses; reporting the previous ones");
+            self.description.borrow().as_ref().map(|previous| previous.addresses.clone()).unwrap_or_default()
+        });
         send_if_changed(&self.description, Some(description));
     }
+}
+
+/// Returns the addresses at which other machines may reach this host, IPv4 first. The devices of the engine and of agents come and go
+/// with containers, and each change would be a write.
+fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
+    let is_for_containers = |name: &str| {
+        ["docker0", "docker_gwbridge"].contains(&name)
+            || name.strip_prefix("br-").is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            || name.get(..8).is_some_and(is_driver_name)
+    };
+    let is_routable = |address: &IpAddr| match address {
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+    };
+    let addresses = interfaces.iter().filter(|interface| !is_for_containers(&interface.name)).flat_map(|interface| &interface.addresses);
+    BTreeSet::from_iter(addresses.copied().filter(is_routable)).into_iter().take(NodeDescription::ADDRESSES_MAX).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::executor::fake::FakeEngine;
+
+    #[test]
+    fn a_host_reports_only_the_addresses_that_other_machines_reach() {
+        for (name, address, is_reported) in [
+            ("eth1", "2001:db8::1", true),
+            ("br-lan", "192.0.2.1", true),
+            ("eth1", "fe80::1", false),
+            ("lo", "127.0.0.1", false),
+            ("br-0123456789ab", "172.19.0.1", false),
+            ("sw01abcdup", "fdfe::1", false),
+        ] {
+            let addresses = vec![address.parse().expect("an address")];
+            let interface = Interface { name: name.into(), addresses, is_up: true, is_loopback: false, kind: None };
+            assert_eq!(host_addresses(&[interface]).len(), usize::from(is_reported), "{name} {address}");
+        }
+    }
 
     async fn seconds_until(current: &mut watch::Receiver<Option<NodeDescription>>, is_present: bool) -> u64 {
         let start = Instant::now();

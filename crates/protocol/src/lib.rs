@@ -26,7 +26,6 @@ pub mod proxy;
 pub mod raft;
 pub mod restriction;
 pub mod session;
-mod shared_delta;
 
 pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
 pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
@@ -37,10 +36,10 @@ pub use dispatch::*;
 pub use error::*;
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
 pub use logs::{LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog};
+pub use network::shared_delta::SharedNetworkDelta;
 pub use network::{
     ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
 };
 pub use payloads::PayloadCache;
 pub use raft::*;
 pub use session::*;
-pub use shared_delta::SharedNetworkDelta;

@@ -3,6 +3,8 @@
 //! A node receives the table of the ingress network, and of each network that one of its tasks or containers is attached to. The first
 //! [`Assignment`](crate::Assignment) with a network contains its whole table. Later ones contain only changes.
 
+pub(crate) mod shared_delta;
+
 use crate::{
     SharedNetworkDelta,
     proxy::{MapDelta, ProxyConfig, ProxyDelta, patch_map},

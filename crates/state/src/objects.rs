@@ -169,6 +169,9 @@ pub struct Node {
     /// The WireGuard endpoint for encrypted networks. `None` until the agent reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<swarm_types::TunnelEndpoint>,
+    /// The addresses that the agent reports for its host. The tasks of restricted stacks do not reach them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_addresses: Vec<std::net::IpAddr>,
 }
 
 impl Node {

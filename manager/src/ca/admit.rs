@@ -92,6 +92,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         spec_version: Version::default(),
         data_path_index: 0,
         data_path_addr: None,
+        host_addresses: Vec::new(),
         tunnel: None,
     }
 }

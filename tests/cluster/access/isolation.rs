@@ -2,7 +2,7 @@
 //! admission hides nothing.
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{Cluster, WEB_1};
+use swarm_testkit::{Cluster, WEB_1, WEB_2};
 use swarm_tests::services::{TaskContainer, create, remove, swarm, swarm_stdout, wait_for_container};
 use swarm_tests::{TIMEOUT, text_at};
 
@@ -13,23 +13,39 @@ use crate::one_host::registry::{self, Registry};
 const HOST_PORT: u16 = 18_600;
 const MESH_PORT: u16 = 18_601;
 const HOST_MODE_PORT: u16 = 18_602;
-/// The first host has these addresses too.
+/// The first host answers at these addresses too, but has only the last on an interface.
 const METADATA: &str = "169.254.169.254";
 const INTERNET: &str = "203.0.113.1";
+const SECOND_ADDRESS: &str = "203.0.113.2";
 /// Only the first host has this tag.
 const OWN_IMAGE: &str = "jail/web:1";
+/// Gives the worker the newer engine with the containerd store. Set it only when this check runs alone.
+const NEWER_ENGINE_VARIABLE: &str = "SWARM_ISOLATION_ON_NEWER_ENGINE";
 
 pub(super) fn nodes_isolate_a_stack(cluster: &Cluster) -> Result<()> {
+    if std::env::var_os(NEWER_ENGINE_VARIABLE).is_some() {
+        switch_to_newer_engine(cluster)?;
+    }
     check_network(cluster)?;
     check_mounts(cluster)?;
     check_images(cluster)
+}
+
+fn switch_to_newer_engine(cluster: &Cluster) -> Result<()> {
+    let binaries = crate::compatibility::newer_engine::fetch_engine()?;
+    let host = cluster.host(WORKER);
+    let archive = host.dir().join("images.tar").display().to_string();
+    host.docker(&["save", "--output", &archive, WEB_1, WEB_2])?.ok()?;
+    host.stop_dockerd()?;
+    host.start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;
+    host.docker(&["load", "--input", &archive])?.ok().map(drop)
 }
 
 /// Also restricts the stack.
 fn check_network(cluster: &Cluster) -> Result<()> {
     set_up_hosts(cluster)?;
     let [manager, worker] = [1, WORKER].map(|number| cluster.host(number).ip().to_string());
-    let closed = [&manager, &worker, METADATA].map(|host| format!("{host}:{HOST_PORT}"));
+    let closed = [&manager, &worker, METADATA, SECOND_ADDRESS].map(|host| format!("{host}:{HOST_PORT}"));
     let open = [(INTERNET, HOST_PORT), (&manager, MESH_PORT), (&worker, MESH_PORT), (&worker, HOST_MODE_PORT), ("jail_x_web", 8080)];
     let open = open.map(|(host, port)| format!("{host}:{port}"));
     let control = run(cluster, "jail_x_web", &format!("--network jail-edge -p mode=host,published={HOST_MODE_PORT},target=8080 {WEB_1}"))?;
@@ -63,8 +79,8 @@ fn check_network(cluster: &Cluster) -> Result<()> {
 }
 
 fn set_up_hosts(cluster: &Cluster) -> Result<()> {
-    for address in [METADATA, INTERNET] {
-        cluster.host(1).sh(&format!("ip addr add {address} dev lo"))?.ok()?;
+    for (command, address) in [("route add local", METADATA), ("route add local", INTERNET), ("addr add", SECOND_ADDRESS)] {
+        cluster.host(1).sh(&format!("ip {command} {address} dev lo"))?.ok()?;
         cluster.host(WORKER).sh(&format!("ip route add {address} via {}", cluster.host(1).ip()))?.ok()?;
     }
     for number in [1, WORKER] {
@@ -109,13 +125,14 @@ fn check_images(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(WORKER);
     let id_of = |image: &str| host.docker(&["inspect", "--format={{.Id}}", image])?.ok();
     // The worker has another image under the registry's tag.
-    host.docker(&["tag", swarm_testkit::WEB_2, &private])?.ok()?;
+    host.docker(&["tag", WEB_2, &private])?.ok()?;
     let copy = id_of(&private)?;
     expect_start(cluster, "jail_x_copy", &private)?;
     expect_rejection(cluster, "jail_copy", &private, &format!("swarm stack grant jail --image {}", private.trim_end_matches(":1")))?;
     expect_rejection(cluster, "jail_id", &copy, "needs a repository")?;
-    expect_rejection(cluster, "jail_digest", &format!("jail/web@{copy}"), "No such image")?;
-    expect_start(cluster, "jail_x_digest", &format!("jail/web@{copy}"))?;
+    let by_digest = format!("jail/web@{}", cluster.host(1).docker(&["inspect", "--format={{.Id}}", WEB_2])?.ok()?);
+    expect_rejection(cluster, "jail_digest", &by_digest, "No such image")?;
+    expect_start(cluster, "jail_x_digest", &by_digest)?;
     let line = format!("service create --detach --no-resolve-image --with-registry-auth {}", flags(cluster, "jail_pull", &private));
     registry::with_login(cluster, &line)?.ok()?;
     ensure!(wait_for_container(cluster, "jail_pull")?.container["Image"] != copy, "the task runs the node's copy");

@@ -88,6 +88,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
             plugins: plugins(info.plugins.unwrap_or_default(), managed),
         },
         tls_info: TlsInfo::default(),
+        addresses: Vec::new(),
     }
 }
 

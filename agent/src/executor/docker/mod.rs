@@ -49,7 +49,7 @@ use bollard::{
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
 use driver_check::EngineDriver;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream::BoxStream};
-use restricted::images::{ConfirmedImages, RestrictedImage};
+use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use socket_mounts::ApiSockets;
 use std::{
     collections::{BTreeSet, HashMap},
@@ -169,6 +169,10 @@ impl DockerExecutor {
         self.images.metrics.clone()
     }
 
+    fn image_sources(&self) -> ImageSources<'_> {
+        ImageSources { client: &self.client, images: &self.images, confirmed_images: &self.confirmed_images }
+    }
+
     async fn file_mounts(&self, config: &ContainerConfig) -> Result<Vec<Mount>, ExecutorError> {
         match &self.files {
             _ if config.files.is_empty() => Ok(Vec::new()),
@@ -194,7 +198,7 @@ impl DockerExecutor {
     }
 
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
-        restricted::check_task(self, config).await?;
+        restricted::check_task(&self.client, config).await?;
         self.check_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
         let engine = self.client.engine().await?;
@@ -202,7 +206,7 @@ impl DockerExecutor {
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
-        restricted::restrict_body(self, config, &mut body).await?;
+        restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         let mut files = self.file_mounts(config).await?;
         files.extend(service_account::socket_mount(self, config)?);
         if !files.is_empty() {
@@ -294,7 +298,7 @@ impl Executor for DockerExecutor {
 
     fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
         match &config.restriction {
-            Some(restriction) => Box::pin(async move { RestrictedImage::new(self, config, restriction)?.ensure().await }),
+            Some(restriction) => Box::pin(async move { RestrictedImage::new(self.image_sources(), config, restriction)?.ensure().await }),
             None => Box::pin(self.images.ensure(&self.client, config)),
         }
     }
@@ -313,7 +317,7 @@ impl Executor for DockerExecutor {
         Box::pin(throttled(&self.start_permits, async move {
             let engine = self.client.engine().await?;
             let docker = engine.slow_client(OPERATION_TIMEOUT);
-            let _permit = restricted::networks::permit_start(self, task, id).await?;
+            let _permit = restricted::networks::permit_start(&self.client, self.isolation.get(), task, id).await?;
             let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(self.client.classify_error(&engine, error)))

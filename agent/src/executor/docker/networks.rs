@@ -10,11 +10,12 @@ use super::{
     container_state::is_task,
     create_body::{NetworkSetup, endpoints},
     node_local::{self, LABEL_OWNER},
-    restricted::networks::hostname_scope,
+    restricted::networks::{HOST_NETWORK, hostname_scope},
 };
 use crate::{
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
-    network::{EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF, resolver},
+    network::{EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF, TaskNamespaces, resolver},
+    task_labels::LABEL_TASK_ID,
 };
 use bollard::{
     models::{
@@ -31,7 +32,7 @@ use std::{
 };
 use swarm_files::{Durability, FileMode, replace_file};
 use swarm_protocol::NodeNetwork;
-use swarm_types::NetworkId;
+use swarm_types::{NetworkId, TaskId};
 
 /// Time for the data plane to set up or reject a new network.
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -234,6 +235,21 @@ impl DockerExecutor {
         }
         let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
         Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()), is_node_local })
+    }
+}
+
+impl TaskNamespaces for DockerExecutor {
+    fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>> {
+        Box::pin(async move {
+            let engine = self.client.engine().await?;
+            // The list has the newest container first. The containers of a committed image inherit the label.
+            let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop() else { return Ok(None) };
+            let Some(inspected) = self.client.inspect_container(&engine, listed.id.as_str()).await? else { return Ok(None) };
+            let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
+            let is_on_host = inspected.host_config.is_some_and(|config| config.network_mode.as_deref() == Some(HOST_NETWORK));
+            let path = inspected.network_settings.and_then(|settings| settings.sandbox_key).unwrap_or_default();
+            Ok((is_running && !is_on_host).then(|| path.into()))
+        })
     }
 }
 

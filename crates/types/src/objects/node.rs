@@ -95,9 +95,15 @@ pub struct NodeDescription {
     pub engine: EngineDescription,
     #[serde(rename = "TLSInfo")]
     pub tls_info: TlsInfo,
+    /// The addresses of the host's interfaces. Only agents send them; the managers store them outside the description.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<std::net::IpAddr>,
 }
 
 impl NodeDescription {
+    /// Every node may receive the addresses of all nodes. Further ones are dropped.
+    pub const ADDRESSES_MAX: usize = 32;
+
     /// Returns every text that describes the host, each with the name of its field. Certificates come line by line.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let platform = [&self.platform.os, &self.platform.architecture].map(|text| ("platform", text.as_str()));

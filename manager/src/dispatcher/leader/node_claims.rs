@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use swarm_state::Node;
-use swarm_types::GenericResource;
+use swarm_types::{GenericResource, NodeDescription};
 
 /// Far above any real count. The scheduler adds the counts of one kind, and the sum must not overflow.
 const GENERIC_COUNT_MAX: i64 = 1 << 40;
@@ -36,6 +36,7 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(stored: &Node, c
     if let Some(address) = claimed.data_path_addr.take_if(|address| !is_host_address(*address)) {
         refusals.push(format!("the data path address {address} is not that of one host"));
     }
+    claimed.host_addresses.truncate(NodeDescription::ADDRESSES_MAX);
     let resources = &mut claimed.api.description.resources;
     resources.nano_cpus = resources.nano_cpus.max(0);
     resources.memory_bytes = resources.memory_bytes.max(0);

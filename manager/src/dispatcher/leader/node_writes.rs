@@ -51,11 +51,11 @@ impl NodeUpdate {
             Self::Register { description, addr, data_path_addr, tunnel } => {
                 node.data_path_addr = *data_path_addr;
                 node.tunnel = *tunnel;
-                node.api.description = with_tls_info(description, &node.api.description);
+                set_description(node, description);
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
             }
-            Self::Description(description) => node.api.description = with_tls_info(description, &node.api.description),
+            Self::Description(description) => set_description(node, description),
             // A node that is down keeps the reason as its status message.
             Self::Problems(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
             Self::Problems(_) => {}
@@ -76,12 +76,13 @@ impl NodeUpdate {
 }
 
 /// The agent does not repeat its TLS information in every description.
-fn with_tls_info(new: &NodeDescription, old: &NodeDescription) -> NodeDescription {
+fn set_description(node: &mut Node, new: &NodeDescription) {
     let mut description = new.clone();
     if description.tls_info == swarm_types::TlsInfo::default() {
-        description.tls_info = old.tls_info.clone();
+        description.tls_info = node.api.description.tls_info.clone();
     }
-    description
+    node.host_addresses = std::mem::take(&mut description.addresses);
+    node.api.description = description;
 }
 
 fn set_state(node: &mut Node, state: NodeState, message: &str, at: Timestamp) {

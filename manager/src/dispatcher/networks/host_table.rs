@@ -41,7 +41,8 @@ pub(super) fn update_hosts(hosts: &HostTable, state: &State, events: &[Event]) -
 
 fn describe_host(state: &State, node: &Node) -> ClusterHost {
     let manager = node.manager_addr.as_ref().and_then(|address| address.parse::<SocketAddr>().ok()).map(|address| address.ip());
-    let addresses = node.api.status.addr.parse().into_iter().chain(node.data_path_addr).chain(manager);
+    let addresses =
+        node.api.status.addr.parse().into_iter().chain(node.data_path_addr).chain(manager).chain(node.host_addresses.iter().copied());
     let proxy = state.proxy().filter(|proxy| runs_on(proxy, node));
     let of_proxy = proxy.into_iter().flat_map(|proxy| [proxy.http_port, proxy.https_port]).map(|port| (PortProtocol::Tcp, port));
     let running = state.tasks_of_node(node.id()).filter(|task| task.status.state == TaskState::Running);

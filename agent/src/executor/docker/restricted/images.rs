@@ -5,14 +5,15 @@
 //! - A copy comes before the registry, where a stranger may own the name.
 //! - The agent asks the registry itself, because the engine may answer a pull by digest from its cache.
 
-use super::grant_hint;
+use super::grant_hint::grant_hint;
 use crate::{
     backend,
     blocking::run_blocking,
     chain,
     executor::{
-        ContainerConfig, DockerExecutor, ExecutorError, PullFailure,
-        docker::image::{PullError, has_copy, lookup_error},
+        ContainerConfig, ExecutorError, PullFailure,
+        docker::client::EngineClient,
+        docker::image::{ImagePuller, PullError, has_copy, lookup_error},
     },
 };
 use bytes::Bytes;
@@ -80,8 +81,15 @@ impl ConfirmedImages {
     }
 }
 
-pub(crate) struct RestrictedImage<'a> {
-    executor: &'a DockerExecutor,
+#[derive(Clone, Copy)]
+pub(in crate::executor::docker) struct ImageSources<'a> {
+    pub(crate) client: &'a EngineClient,
+    pub(crate) images: &'a ImagePuller,
+    pub(crate) confirmed_images: &'a ConfirmedImages,
+}
+
+pub(in crate::executor::docker) struct RestrictedImage<'a> {
+    sources: ImageSources<'a>,
     config: &'a ContainerConfig,
     stack: &'a str,
     name: ImageName,
@@ -89,24 +97,20 @@ pub(crate) struct RestrictedImage<'a> {
 }
 
 impl<'a> RestrictedImage<'a> {
-    pub(crate) fn new(
-        executor: &'a DockerExecutor,
-        config: &'a ContainerConfig,
-        restriction: &'a Restriction,
-    ) -> Result<Self, ExecutorError> {
+    pub(crate) fn new(sources: ImageSources<'a>, config: &'a ContainerConfig, restriction: &'a Restriction) -> Result<Self, ExecutorError> {
         let Restriction { stack, grants, .. } = restriction;
         let image = &config.spec.image;
         let unnamed = || {
             ExecutorError::Rejected(format!("invalid image {image}: a restricted stack needs a repository with a tag or a SHA-256 digest"))
         };
         let name = ImageName::parse(image).ok_or_else(unnamed)?;
-        Ok(Self { executor, config, stack, may_use_copy: may_use_image_copy(stack, grants, &name), name })
+        Ok(Self { sources, config, stack, may_use_copy: may_use_image_copy(stack, grants, &name), name })
     }
 
     /// Returns the reason of a failed pull, which matters only if [`Self::reference`] finds no image.
     pub(crate) async fn ensure(&self) -> Result<Option<PullFailure>, ExecutorError> {
         let mut fetch_error = None;
-        if let Some(shared) = self.executor.images.shared.as_ref().filter(|_| self.may_use_copy) {
+        if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
             if shared.has_name(&self.name).await.map_err(|error| lookup_error(&self.name, error))? {
                 return Ok(None);
             }
@@ -133,7 +137,7 @@ impl<'a> RestrictedImage<'a> {
     /// Returns the reference for the container. The error does not reveal whether the node has a foreign image of that name.
     pub(crate) async fn reference(&self) -> Result<String, ExecutorError> {
         let name = &self.name;
-        if let Some(shared) = self.executor.images.shared.as_ref().filter(|_| self.may_use_copy) {
+        if let Some(shared) = self.sources.images.shared.as_ref().filter(|_| self.may_use_copy) {
             if shared.has_name(name).await.map_err(|error| lookup_error(name, error))? {
                 return Ok(name.to_string());
             }
@@ -152,14 +156,14 @@ impl<'a> RestrictedImage<'a> {
 
     /// Returns the reference of the last confirmation, if the engine still has that image.
     async fn confirmed(&self) -> Result<Option<String>, ExecutorError> {
-        let client = &self.executor.client;
-        let Some(pinned) = self.executor.confirmed_images.get(self.stack, &self.name).await else { return Ok(None) };
+        let client = self.sources.client;
+        let Some(pinned) = self.sources.confirmed_images.get(self.stack, &self.name).await else { return Ok(None) };
         Ok(has_copy(client, &client.engine().await?, &pinned).await?.then_some(pinned))
     }
 
     /// The inner result is the registry's.
     async fn pull(&self, time_limit: Duration) -> Result<Result<(), PullError>, ExecutorError> {
-        let DockerExecutor { client, images, confirmed_images, .. } = self.executor;
+        let ImageSources { client, images, confirmed_images } = self.sources;
         let engine = client.engine().await?;
         let auth = &self.config.registry_auth;
         let Ok(response) = timeout(time_limit, self.query_registry(auth.as_deref())).await else {
@@ -183,7 +187,7 @@ impl<'a> RestrictedImage<'a> {
         &self,
         auth: Option<&RegistryAuth>,
     ) -> Result<backend::BufferedResponse, Box<dyn std::error::Error + Send + Sync>> {
-        let endpoint = self.executor.client.endpoint()?;
+        let endpoint = self.sources.client.endpoint()?;
         let mut request = Request::get(format!("/distribution/{}/json", self.name)).header(header::HOST, "docker");
         if let Some(auth) = auth {
             request = request.header(REGISTRY_AUTH, auth.header());

@@ -2,46 +2,42 @@
 //!
 //! Invariant: the assignment says which stack a task belongs to. The labels of containers and images never do.
 
+mod grant_hint;
 pub(super) mod images;
 mod mounts;
 pub(super) mod networks;
 mod settings;
 
-use super::DockerExecutor;
+use super::client::EngineClient;
 use crate::{
     executor::{ContainerConfig, ExecutorError},
     task_labels::LABEL_IMAGE,
 };
 use bollard::models::ContainerCreateBody;
-use swarm_types::access::{Grant, GrantKind, Grants};
 
 /// Checks the networks and the mounts. For a task that is not restricted, checks only that it gets no volume of a restricted stack.
-pub(super) async fn check_task(executor: &DockerExecutor, config: &ContainerConfig) -> Result<(), ExecutorError> {
+pub(super) async fn check_task(client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
     if let Some(restriction) = &config.restriction {
-        if !executor.client.is_local() {
+        if !client.is_local() {
             return Err(ExecutorError::Rejected("a restricted stack needs an engine on the agent's own host".into()));
         }
         networks::check_networks(config, restriction)?;
     }
-    mounts::ensure_mounts(executor, config).await
+    mounts::ensure_mounts(client, config).await
 }
 
 /// Sets the image that a restricted task may run, and overrides the settings that it must not inherit.
 pub(super) async fn restrict_body(
-    executor: &DockerExecutor,
+    sources: images::ImageSources<'_>,
     config: &ContainerConfig,
     body: &mut ContainerCreateBody,
 ) -> Result<(), ExecutorError> {
     let Some(restriction) = &config.restriction else { return Ok(()) };
-    let reference = images::RestrictedImage::new(executor, config, restriction)?.reference().await?;
-    let engine = executor.client.engine().await?;
-    let image = engine.docker().inspect_image(&reference).await.map_err(|error| executor.client.classify_error(&engine, error))?;
+    let reference = images::RestrictedImage::new(sources, config, restriction)?.reference().await?;
+    let engine = sources.client.engine().await?;
+    let image = engine.docker().inspect_image(&reference).await.map_err(|error| sources.client.classify_error(&engine, error))?;
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);
     settings::restrict_settings(body, &image.config.unwrap_or_default());
     Ok(())
-}
-
-fn grant_hint(stack: &str, kind: GrantKind, value: &str) -> String {
-    format!("an admin can allow it: {}", Grants([Grant::new(kind, value)].into()).command(stack))
 }

@@ -1,9 +1,9 @@
 //! Checks that the source of a bind is the path that it names, and that a volume belongs to the stack that mounts it.
 
-use super::grant_hint;
+use super::grant_hint::grant_hint;
 use crate::{
     blocking::run_blocking,
-    executor::{ContainerConfig, DockerExecutor, ExecutorError},
+    executor::{ContainerConfig, ExecutorError, docker::client::EngineClient},
 };
 use bollard::models::{Volume, VolumeCreateRequest};
 use std::{
@@ -21,7 +21,7 @@ const LABEL_OWNER: &str = "com.docker.swarm.volume.owner";
 const LOCAL_DRIVER: &str = "local";
 
 /// Also creates the stack's volumes. The engine responds to that with the existing volume, so no other stack can come in between.
-pub(crate) async fn ensure_mounts(executor: &DockerExecutor, config: &ContainerConfig) -> Result<(), ExecutorError> {
+pub(super) async fn ensure_mounts(client: &EngineClient, config: &ContainerConfig) -> Result<(), ExecutorError> {
     for mount in &config.spec.mounts {
         if let Some(restriction) = config.restriction.clone().filter(|_| mount.kind == MountType::Bind) {
             let source = mount.source.clone();
@@ -29,9 +29,9 @@ pub(crate) async fn ensure_mounts(executor: &DockerExecutor, config: &ContainerC
             checked.map_err(|reason| ExecutorError::Rejected(format!("invalid bind mount source {}: {reason}", mount.source)))?;
         }
         if let Some(claim) = VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref()) {
-            let engine = executor.client.engine().await?;
+            let engine = client.engine().await?;
             let volume = engine.docker().create_volume(claim.request.clone()).await;
-            claim.check(&volume.map_err(|error| executor.client.classify_error(&engine, error))?).map_err(ExecutorError::Rejected)?;
+            claim.check(&volume.map_err(|error| client.classify_error(&engine, error))?).map_err(ExecutorError::Rejected)?;
         }
     }
     Ok(())

@@ -1,16 +1,14 @@
 //! Starts a restricted container only where the host's packet filter covers it.
 
-use super::grant_hint;
+use super::grant_hint::grant_hint;
 use crate::{
-    executor::{ContainerConfig, ContainerId, DockerExecutor, ExecutorError, ExecutorFuture},
-    network::{OPTION_ADDRESS, StartPermit, TaskNamespaces},
-    task_labels::LABEL_TASK_ID,
+    executor::{ContainerConfig, ContainerId, ExecutorError, docker::client::EngineClient},
+    network::{OPTION_ADDRESS, StartPermit, TaskIsolation},
 };
-use std::path::PathBuf;
 use swarm_protocol::restriction::Restriction;
 use swarm_types::{NetworkId, TaskId, access::GrantKind};
 
-const HOST_NETWORK: &str = "host";
+pub(crate) const HOST_NETWORK: &str = "host";
 
 /// Rejects the networks whose packets or names the agent does not control.
 pub(crate) fn check_networks(config: &ContainerConfig, Restriction { stack, grants, .. }: &Restriction) -> Result<(), ExecutorError> {
@@ -39,11 +37,16 @@ pub(crate) fn hostname_scope(config: &ContainerConfig, network: NetworkId) -> Op
 }
 
 /// Returns `None` for an executor without cluster networks.
-pub(crate) async fn permit_start(executor: &DockerExecutor, task: TaskId, id: &ContainerId) -> Result<Option<StartPermit>, ExecutorError> {
-    let Some(isolation) = executor.isolation.get() else { return Ok(None) };
+pub(in crate::executor::docker) async fn permit_start(
+    client: &EngineClient,
+    isolation: Option<&TaskIsolation>,
+    task: TaskId,
+    id: &ContainerId,
+) -> Result<Option<StartPermit>, ExecutorError> {
+    let Some(isolation) = isolation else { return Ok(None) };
     let mut joins_any_bridge = true;
     if isolation.restriction(task)?.is_some() {
-        let inspected = executor.client.inspect_container(&executor.client.engine().await?, id.as_str()).await?;
+        let inspected = client.inspect_container(&client.engine().await?, id.as_str()).await?;
         let networks = inspected.and_then(|inspected| inspected.network_settings?.networks).unwrap_or_default();
         let linked = networks.iter().filter(|(name, _)| ![HOST_NETWORK, "none"].contains(&name.as_str()));
         let mut options = linked.map(|(_, endpoint)| endpoint.driver_opts.as_ref());
@@ -51,19 +54,4 @@ pub(crate) async fn permit_start(executor: &DockerExecutor, task: TaskId, id: &C
             networks.is_empty() || !options.all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
     }
     isolation.permit_start(task, joins_any_bridge).await.map(Some)
-}
-
-impl TaskNamespaces for DockerExecutor {
-    fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>> {
-        Box::pin(async move {
-            let engine = self.client.engine().await?;
-            // The list has the newest container first. The containers of a committed image inherit the label.
-            let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop() else { return Ok(None) };
-            let Some(inspected) = self.client.inspect_container(&engine, listed.id.as_str()).await? else { return Ok(None) };
-            let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
-            let is_on_host = inspected.host_config.is_some_and(|config| config.network_mode.as_deref() == Some(HOST_NETWORK));
-            let path = inspected.network_settings.and_then(|settings| settings.sandbox_key).unwrap_or_default();
-            Ok((is_running && !is_on_host).then(|| path.into()))
-        })
-    }
 }
