@@ -178,7 +178,13 @@ impl Shop {
         let (query, body) = match operation {
             "create" => (String::new(), new_object(kind_of(route), "shop_new")),
             "update" => {
-                let (_, stored) = self.world.get(parent).await;
+                let (_, mut stored) = self.world.get(parent).await;
+                // An operator sends back the spec as it reads it.
+                if let Some(entry) = stored.pointer_mut("/Spec/TaskTemplate/ContainerSpec/Env/0")
+                    && !user.user.rights.has(swarm_types::access::Right::Env)
+                {
+                    *entry = json!("KEY=<redacted>");
+                }
                 let body = stored.get("Spec").or(stored.get("Rights")).cloned().unwrap_or(json!({}));
                 (format!("version={}", stored["Version"]["Index"].as_u64().unwrap_or(1)), body)
             }
