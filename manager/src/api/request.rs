@@ -1,6 +1,6 @@
 //! Buffers a request up to a size limit, so that it can be retried or forwarded.
 
-use super::{ApiError, endpoints::Endpoint, status::BodyError};
+use super::{ApiError, status::BodyError};
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, header, request::Parts};
@@ -40,7 +40,8 @@ pub(super) struct ApiRequest {
 impl ApiRequest {
     pub(super) async fn read(
         request: Request<Body>,
-        endpoint: &Endpoint,
+        action: &'static str,
+        right: Right,
         target: String,
         path_version: Option<ApiVersion>,
     ) -> Result<Self, ApiError> {
@@ -51,7 +52,7 @@ impl ApiRequest {
         let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER));
         let body = read_bounded(body).await?;
         let subject = Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
-        Ok(Self { target, query, version, caller, subject, action: endpoint.action, right: endpoint.right, parts, body })
+        Ok(Self { target, query, version, caller, subject, action, right, parts, body })
     }
 
     /// Checks that the client has the endpoint's right in this state.

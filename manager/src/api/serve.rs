@@ -63,7 +63,7 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     if is_forwarded && !endpoint.accepts_forwarded {
         return Err(ApiError::PageNotFound);
     }
-    let request = ApiRequest::read(request, endpoint, target, path_version).await?;
+    let request = ApiRequest::read(request, endpoint.action, endpoint.right, target, path_version).await?;
     let result = run(context, &request, endpoint, is_forwarded).await;
     let is_write = matches!(endpoint.handler, Handler::Write(_));
     match &result {
@@ -109,7 +109,7 @@ pub(super) async fn record(context: &Context, record: AuditRecord) -> ApiResult<
     let body = serde_json::to_vec(&record).expect("a record is plain JSON");
     let request = Request::post(AUDIT_RECORDS_PATH).body(Body::from(body)).expect("the path is valid");
     let (endpoint, target, version) = endpoints::find(request.method(), AUDIT_RECORDS_PATH)?;
-    let request = ApiRequest::read(request, endpoint, target, version).await?;
+    let request = ApiRequest::read(request, endpoint.action, endpoint.right, target, version).await?;
     let response =
         tokio::time::timeout(REQUEST_TIMEOUT, run(context, &request, endpoint, false)).await.unwrap_or(Err(ApiError::Deadline))?;
     if response.status().is_success() { Ok(()) } else { Err(ApiError::AuditRecord(response.status())) }
