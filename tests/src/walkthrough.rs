@@ -119,7 +119,9 @@ fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
 }
 
 /// Returns Cargo's target directory.
-fn target_dir() -> PathBuf {
+/// Returns the directory that holds `examples/NAME.tar`.
+#[must_use]
+pub fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository_root().join("target"), PathBuf::from)
 }
 

@@ -5,8 +5,8 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use swarm_testkit::{Cluster, Output, SLEEP};
-use swarm_tests::walkthrough::build_images;
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, cache_dir, expect_stdout};
+use swarm_tests::walkthrough::{build_images, target_dir};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
 
 use super::WORKER;
 use super::shell::{User, admin, run_on_host, wait_for_port};
@@ -15,7 +15,7 @@ const PROMETHEUS: &str = "swarm-example/prometheus";
 
 pub(super) fn prometheus_discovers_its_stack(cluster: &Cluster) -> Result<()> {
     build_images(&["prometheus"])?;
-    run_on_host(cluster, WORKER, &format!("docker load --input '{}/../examples/prometheus.tar'", cache_dir()?.display()))?.ok()?;
+    run_on_host(cluster, WORKER, &format!("docker load --input '{}/examples/prometheus.tar'", target_dir().display()))?.ok()?;
     let user = User::deployer(cluster, "radar")?;
     let discovery = json!({"host": "unix:///var/run/docker.sock", "role": "tasks", "refresh_interval": "2s"});
     let config = json!({"scrape_configs": [{"job_name": "tasks", "dockerswarm_sd_configs": [discovery]}]});

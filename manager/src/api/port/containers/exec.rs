@@ -72,10 +72,11 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     if call.http.headers().contains_key(header::UPGRADE) {
         add_upgrade(request.headers_mut());
     }
-    let stream = connect(&call.context, &call.view, container.node, Some(call.target.clone())).await?;
+    let stream = connect(&call.context, &call.view, container.node, (!config.detach).then(|| call.target.clone())).await?;
     let mut response = send(stream, request).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(to_client(response));
+        // After a detached start the node drops the stream, which would look like a broken body.
+        return Ok(to_client(response).map(|body| if config.detach { Body::empty() } else { body }));
     }
     // The node reads no more HTTP on this stream, so the client's bytes reach only the process.
     call.open.spawn(splice(upgrade::on(&mut call.http), upgrade::on(&mut response)));
