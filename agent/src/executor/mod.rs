@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
-use swarm_protocol::LogOptions;
+use swarm_protocol::{LogOptions, proxy::RoutedTask};
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
 
 /// The stream ends after an error.
@@ -58,6 +58,11 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Succeeds if the container already runs. A task of a restricted stack starts only when it is isolated.
     fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
+
+    /// Counts the open connections from the proxies of all nodes to a task of this node.
+    fn count_proxy_connections<'a>(&'a self, _task: &'a RoutedTask) -> ExecutorFuture<'a, usize> {
+        Box::pin(async { Ok(0) })
+    }
 
     /// Sends the stop signal, kills the container after `grace` (whole seconds), and waits for its exit. Succeeds if it does not run or
     /// exist.

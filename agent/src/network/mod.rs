@@ -95,7 +95,7 @@ pub enum NetworkError {
 /// A handle to this host's network loops. Cheap to clone.
 #[derive(Clone)]
 pub struct Networks {
-    prefix: Prefix,
+    pub(crate) prefix: Prefix,
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
     pub(crate) proxy: ProxyHandle,

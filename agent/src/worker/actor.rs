@@ -5,6 +5,7 @@
 
 use super::{
     record::TaskRecord,
+    request_drain::wait_for_requests,
     step::{Action, Observation, StepInput, TaskGoal, after_fatal_error, step},
     watcher::ENGINE_BACKOFF,
 };
@@ -17,7 +18,10 @@ use crate::{
 use std::sync::Arc;
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::truncate_status_text};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 /// Each report of an image's progress is a write to the Raft log.
 const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
@@ -81,6 +85,8 @@ struct LoopState {
     pull_failure: Option<crate::executor::PullFailure>,
     /// Whether this actor has written or removed the files of its exited container. `None` before either.
     has_restart_files: Option<bool>,
+    /// A repeated stop does not extend the wait for open requests.
+    first_stop_at: Option<Instant>,
 }
 
 #[derive(PartialEq)]
@@ -101,6 +107,7 @@ impl Actor {
             image: ImageState::Unknown,
             pull_failure: None,
             has_restart_files: None,
+            first_stop_at: None,
         };
         loop {
             let directive = self.directives.borrow_and_update().clone();
@@ -156,7 +163,7 @@ impl Actor {
             (Action::EnsureImage, _) => self.ensure_image(progress).await,
             (Action::Create, _) => self.create(progress).await,
             (Action::Start, Some(id)) => self.start(id).await,
-            (Action::Stop, Some(id)) => self.stop(id).await,
+            (Action::Stop, Some(id)) => self.stop(id, *progress.first_stop_at.get_or_insert_with(Instant::now)).await,
             (Action::Remove, Some(id)) => self.remove(id).await,
             (Action::Start | Action::Stop | Action::Remove, None) => {
                 self.observed = Observation::Stale;
@@ -254,13 +261,20 @@ impl Actor {
         self.context.executor.write_files(self.id, &files).await.map_err(StepError::classify)
     }
 
-    async fn stop(&mut self, id: ContainerId) -> Result<(), StepError> {
+    async fn stop(&mut self, id: ContainerId, since: Instant) -> Result<(), StepError> {
         let executor = Arc::clone(&self.context.executor);
         let grace = self.record.grace;
+        let stop = async {
+            // An unhealthy task gets new requests until it has ended.
+            if !self.record.unhealthy {
+                wait_for_requests(&*executor, &self.context.networks, self.id, since, grace).await;
+            }
+            executor.stop(&id, grace).await
+        };
         tokio::select! {
             biased;
             () = wait_for_directive(&mut self.directives, |directive| directive.halt) => Ok(()),
-            stopped = executor.stop(&id, grace) => {
+            stopped = stop => {
                 self.observed = Observation::Stale;
                 stopped.map_err(|error| StepError::Temporary { error, is_reported: true })
             }

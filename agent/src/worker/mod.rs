@@ -18,6 +18,7 @@ mod former_nodes;
 mod reconciler;
 mod record;
 mod record_store;
+mod request_drain;
 mod start_gate;
 mod step;
 mod task_worker;

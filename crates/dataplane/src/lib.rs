@@ -51,6 +51,6 @@ pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFil
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use report::Report;
-pub use transit::{TRANSIT_VNI, Transit, transit_id};
+pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
 pub use tunnel::{UserspaceTunnel, run_userspace_tunnel};
 pub use watch::KernelWatch;

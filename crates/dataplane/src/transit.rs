@@ -17,7 +17,8 @@ use crate::desired::{DesiredState, Network, Subnet, TransitRole, TransitTarget};
 use crate::devices::kernel::{Kernel, VethEnd};
 use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::names::{Prefix, TRANSIT_GROUP, TRANSIT_LINK, target_link, transit_address};
+use crate::names::{Prefix, TRANSIT_GROUP, TRANSIT_LINK, TRANSIT_RANGE, target_link, transit_address};
+use crate::netfilter::conntrack;
 use crate::report::Report;
 
 /// The VNI of both transit networks, whose sockets are in different namespaces. It is never allocated to a network.
@@ -27,6 +28,12 @@ pub const TRANSIT_VNI: u32 = (1 << 24) - 2;
 #[must_use]
 pub fn transit_id(is_encrypted: bool) -> &'static str {
     if is_encrypted { "proxy-tunnel" } else { "proxy-plain" }
+}
+
+/// Counts the open connections from the proxies to a task of this node. Blocks on the kernel.
+pub fn count_transit_connections(prefix: Prefix, network: &str, task: Ipv4Addr) -> Result<usize, Error> {
+    let Some(namespace) = Netns::of_network(prefix, network)? else { return Ok(0) };
+    namespace.enter(|| conntrack::count_open_tcp(TRANSIT_RANGE.into(), task.into()))
 }
 
 /// The part of a transit network that one node needs.

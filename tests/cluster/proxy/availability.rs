@@ -7,12 +7,12 @@ use swarm_testkit::Cluster;
 use swarm_tests::services::{swarm, swarm_stdout, update};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, texts_at};
 
-use super::client::{OK, Traffic, expect_response, wait_for, wait_on_all_nodes};
+use super::client::{OK, Traffic, during_long_request, expect_response, wait_for, wait_on_all_nodes};
 use super::{NODES, SHOP, proxies, wait_for_proxies};
 use crate::faults::failover::leader;
 
 pub(super) fn service_changes_fail_no_request(cluster: &Cluster) -> Result<()> {
-    let changed = change_shop_under_traffic(cluster);
+    let changed = change_shop_under_traffic(cluster).and_then(|()| during_long_request(cluster, || scale_shop(cluster, 0)));
     scale_shop(cluster, 0)?;
     wait_on_all_nodes(cluster, SHOP, "HTTP/2 503")?;
     expect_response(cluster, 1, SHOP, &["content-type: text/plain", "Service Unavailable"])?;
@@ -35,7 +35,7 @@ fn change_shop_under_traffic(cluster: &Cluster) -> Result<()> {
         }
     }
     let (host, _) = cluster.containers("shop")?.pop().context("no task runs")?;
-    replace_tasks(cluster, 1, &format!("node update --availability drain h{host}"))?;
+    during_long_request(cluster, || replace_tasks(cluster, 1, &format!("node update --availability drain h{host}")))?;
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;
     // The drain follows the order of the last update, so no task runs for a moment.
     traffic.expect_no_failure("a drain")

@@ -1,6 +1,6 @@
 //! Sends requests to the proxies from outside the cluster. Every client verifies the certificate.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -9,7 +9,7 @@ use swarm_testkit::{Cluster, Output, run};
 use swarm_tests::TIMEOUT;
 use swarm_tests::services::words;
 
-use super::{FILES, NODES};
+use super::{FILES, NODES, SHOP};
 
 /// The status line of a successful HTTPS request, as curl prints it.
 pub(super) const OK: &str = "HTTP/2 200";
@@ -21,10 +21,25 @@ pub(super) fn root_file(cluster: &Cluster) -> PathBuf {
 
 /// Runs curl with the arguments in `line`. Every name leads to `node`, unless `line` has its own `--connect-to`.
 pub(super) fn curl(cluster: &Cluster, node: u8, line: &str) -> Result<Output> {
+    run(curl_command(cluster, node, line))
+}
+
+/// Runs `change` while a task of `shop` answers a POST that takes seconds. The response must be complete.
+pub(super) fn during_long_request(cluster: &Cluster, change: impl FnOnce() -> Result<()>) -> Result<()> {
+    let mut command = curl_command(cluster, 1, &format!("--no-buffer --fail --data order {SHOP}/long"));
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let started = child.stdout.as_mut().context("no standard output")?.read_exact(&mut [0]);
+    let changed = started.context("the response did not start").and_then(|()| change());
+    let output = child.wait_with_output()?;
+    ensure!(output.status.success(), "the long request failed: {}", String::from_utf8_lossy(&output.stderr));
+    changed
+}
+
+fn curl_command(cluster: &Cluster, node: u8, line: &str) -> Command {
     let mut command = cluster.testbed().outside_command("curl");
     command.args(["--silent", "--show-error", "--max-time", "60", "--cacert"]).arg(root_file(cluster));
     command.args(words(line)).args(["--connect-to", &format!("::{}:", cluster.host(node).ip())]);
-    run(command)
+    command
 }
 
 /// Sends one request, and returns the head and the body of the response. They must contain all `texts`, in any case.

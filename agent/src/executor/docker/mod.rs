@@ -60,7 +60,8 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::{LogOptions, images::ImageName};
+use swarm_dataplane::{Prefix, count_transit_connections};
+use swarm_protocol::{LogOptions, images::ImageName, proxy::RoutedTask};
 use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
 use tokio::{
     sync::{Semaphore, broadcast, watch},
@@ -106,6 +107,7 @@ pub struct DockerExecutor {
     network_lock: tokio::sync::Mutex<()>,
     live_restore: AtomicBool,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
+    network_prefix: OnceLock<Prefix>,
     isolation: OnceLock<TaskIsolation>,
     confirmed_images: ConfirmedImages,
 }
@@ -130,6 +132,7 @@ impl DockerExecutor {
             network_lock: tokio::sync::Mutex::default(),
             live_restore: AtomicBool::new(false),
             network_status_rx: OnceLock::new(),
+            network_prefix: OnceLock::new(),
             isolation: OnceLock::new(),
             confirmed_images: ConfirmedImages::default(),
         })
@@ -162,6 +165,7 @@ impl DockerExecutor {
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
     pub fn watch_networks(&self, networks: &Networks) {
         self.network_status_rx.get_or_init(|| networks.status());
+        self.network_prefix.get_or_init(|| networks.prefix);
         self.isolation.get_or_init(|| networks.isolation.clone());
     }
 
@@ -322,6 +326,14 @@ impl Executor for DockerExecutor {
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(self.client.classify_error(&engine, error)))
         }))
+    }
+
+    fn count_proxy_connections<'a>(&'a self, &RoutedTask { network, address, .. }: &'a RoutedTask) -> ExecutorFuture<'a, usize> {
+        Box::pin(async move {
+            let Some(&prefix) = self.network_prefix.get() else { return Ok(0) };
+            let count = crate::blocking::run_blocking(move || count_transit_connections(prefix, network.as_str(), address)).await;
+            count.map_err(|error| ExecutorError::Transient { what: crate::chain(&error), source: None })
+        })
     }
 
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {

@@ -1,4 +1,4 @@
-//! Deletes stale conntrack entries over ctnetlink, in the calling thread's namespace.
+//! Counts connections and deletes stale conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
 //! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses its source port this is forever, even
 //! after the backend is removed. Likewise, a flow that started without a backend stays untranslated after one appears.
@@ -6,6 +6,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Protocol};
@@ -28,6 +29,11 @@ const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_DST_PORT: u16 = 3;
+const CTA_PROTOINFO: u16 = 4;
+const CTA_PROTOINFO_TCP: u16 = 1;
+const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const TCP_CONNTRACK_SYN_RECV: u8 = 2;
+const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 /// The source and destination attributes.
 const CTA_IP_V4: (u16, u16) = (1, 2);
 const CTA_IP_V6: (u16, u16) = (3, 4);
@@ -37,11 +43,19 @@ const KIND: u16 = 0x3fff;
 struct Flow {
     /// The raw `CTA_TUPLE_ORIG` attribute, which identifies the flow.
     tuple: Vec<u8>,
+    source: IpAddr,
     destination: IpAddr,
     /// The destination port, if the flow is UDP.
     udp_port: Option<u16>,
     /// Differs from `destination` after DNAT.
     reply_source: IpAddr,
+    /// Whether the flow is a TCP connection that the server has accepted and neither side has closed.
+    is_open_tcp: bool,
+}
+
+pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
+    let (_, flows) = list_flows(Family::of(destination))?;
+    Ok(flows.iter().filter(|flow| flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)).count())
 }
 
 /// Deletes the DNATed flows whose backend `is_gone`, and returns their number.
@@ -59,14 +73,19 @@ pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u1
     })
 }
 
-fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
     let failed = |action| move |source| Error::Conntrack { action, source };
     let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed("open"))?;
     socket.bind_auto().map_err(failed("open"))?;
     let flows = dump(&socket, family).map_err(failed("list"))?;
+    Ok((socket, flows))
+}
+
+fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+    let (socket, flows) = list_flows(family)?;
     let mut purged = 0;
     for flow in flows.iter().filter(|flow| is_stale(flow)) {
-        purged += usize::from(delete(&socket, family, &flow.tuple).map_err(failed("delete"))?);
+        purged += usize::from(delete(&socket, family, &flow.tuple).map_err(|source| Error::Conntrack { action: "delete", source })?);
     }
     Ok(purged)
 }
@@ -152,6 +171,7 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     };
     let (_, whole, original) = find(bytes, CTA_TUPLE_ORIG)?;
     let (_, _, reply) = find(bytes, CTA_TUPLE_REPLY)?;
+    let source = address(original, source_kind)?;
     let destination = address(original, destination_kind)?;
     let reply_source = address(reply, source_kind)?;
     let udp_port = find(original, CTA_TUPLE_PROTO).and_then(|(_, _, protocol)| {
@@ -159,5 +179,9 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
         let (_, _, port) = find(protocol, CTA_PROTO_DST_PORT)?;
         (number == [Protocol::Udp.number()]).then_some(u16::from_be_bytes(port.try_into().ok()?))
     });
-    Some(Flow { tuple: whole.to_vec(), destination, udp_port, reply_source })
+    let tcp_state = [CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]
+        .into_iter()
+        .try_fold(bytes, |outer, kind| find(outer, kind).map(|(_, _, value)| value));
+    let is_open_tcp = matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
+    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp })
 }

@@ -115,7 +115,9 @@ pub(crate) fn stopping_predecessor(pass: &ServicePass<'_, '_>, key: SlotKey) -> 
 /// Returns how long a successor waits for the task to stop.
 fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
     let grace = pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
-    PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_add(KILL_MARGIN))
+    // The open requests of a routed task get one more period, before the stop signal.
+    let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
+    PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))
 }
 
 /// Whether the task is being stopped on a node that can report its end.

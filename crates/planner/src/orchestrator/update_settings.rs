@@ -45,7 +45,8 @@ impl UpdateSettings {
             failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
             start_first: config.order == Some(UpdateOrder::StartFirst),
-            progress_timeout: PROGRESS_DEADLINE.saturating_add(health).saturating_add(grace),
+            // The old task may take two periods: one for its open requests, and one after its stop signal.
+            progress_timeout: PROGRESS_DEADLINE.max(grace.saturating_mul(2)).saturating_add(health).saturating_add(grace),
         }
     }
 }

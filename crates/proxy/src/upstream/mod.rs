@@ -40,7 +40,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// One lost segment, which is repeated after a second, must not move a session to another task.
 const STICKY_HEDGE_DELAY: Duration = Duration::from_millis(1500);
 /// Bounds all connects and waits of one attempt.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
 /// No event tells that a task has begun to listen.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// The next try of a task that refuses connections costs a request only one round trip.

@@ -19,9 +19,11 @@ use swarm_routing::Backend;
 use swarm_types::{ServiceId, TaskId};
 use tokio::sync::Notify;
 
-/// Requests wait for an expected task until this long after the last task left. It covers the default stop grace of 10 s and a start.
-const HOLD_MAX: Duration = Duration::from_secs(20);
-/// The time that a retired task gets for its requests before the update is acknowledged.
+/// Requests wait for an expected task until this long after the last task left. It covers 10 s each for the old task's open
+/// requests, for the default stop grace period and for a start.
+const HOLD_MAX: Duration = Duration::from_secs(30);
+/// The time that a retired task gets for its requests before the update is acknowledged. The task's agent waits longer, but
+/// it cannot see a request that has not connected yet.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]

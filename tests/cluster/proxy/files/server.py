@@ -27,6 +27,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
             case ["slow"]:
                 time.sleep(0.1)
                 self.respond("done")
+            case ["long"]:
+                self.send_head(200, {"Content-Length": 2})
+                self.wfile.write(b"a")
+                self.wfile.flush()
+                # Longer than the proxies and the managers wait, and shorter than the stop grace period.
+                time.sleep(7)
+                self.wfile.write(b"z")
             case ["upload"]:
                 self.respond(str(checksum))
             case ["download", mebibytes]:
