@@ -31,6 +31,8 @@ const CONCURRENT_DIALS_MAX: usize = 4;
 /// Longer than a node needs to notice the loss of its manager and to open a session with another one.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The task gets this long to see the end of the output. A close with unread input would reach it as a reset.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct TunnelDialer {
     dialer: ManagerDialer,
@@ -73,9 +75,11 @@ async fn serve_client(dialer: Arc<TunnelDialer>, mut client: TaskConnection) -> 
         std::future::pending().await
     };
     tokio::select! {
-        copied = copy(&mut from_manager, &mut to_task) => copied.map(drop),
+        copied = copy(&mut from_manager, &mut to_task) => copied?,
         never = input => never,
-    }
+    };
+    to_task.shutdown().await?;
+    timeout(LINGER_TIMEOUT, copy(&mut from_task, &mut tokio::io::sink())).await?.map(drop)
 }
 
 fn error_response(status: StatusCode, message: &str) -> String {
