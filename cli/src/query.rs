@@ -1,6 +1,10 @@
-//! Builds the query strings of API requests.
+//! Builds the paths and the query strings of API requests.
 
 pub(crate) use swarm_engine_api::{Filters, percent_encode as escape};
+
+pub(crate) fn stack_path(stack: &str) -> String {
+    format!("/swarm/stacks/{}", escape(stack))
+}
 
 /// Checks one value of `--filter`.
 pub(crate) fn check_filter(text: &str) -> Result<String, String> {

@@ -1,9 +1,9 @@
 //! `stack check`: lists what a deployer may not deploy, and the command that grants it.
 
-use super::stack_path;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
+use crate::query::stack_path;
 use crate::service::pin::query_distribution;
 use futures_util::{StreamExt as _, stream};
 use swarm_compose::Stack;

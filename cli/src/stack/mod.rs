@@ -13,7 +13,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
-use crate::query::{Filters, escape};
+use crate::query::{Filters, stack_path};
 use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::task_table::{TaskFlags, print_tasks};
 use crate::service;
@@ -207,10 +207,6 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             cli.api.delete_each(&args, stack_path).await
         }
     }
-}
-
-fn stack_path(stack: &str) -> String {
-    format!("/swarm/stacks/{}", escape(stack))
 }
 
 async fn update_policy(args: &[String], update: StackPolicyUpdate, invocation: &Invocation, cli: &Cli) -> CliResult {
