@@ -32,12 +32,12 @@ pub(super) fn operator_scales_any_service(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
-    let yaml = "services: {web: {image: swarm-test/web, deploy: {replicas: 0, labels: {swarm.route: kiosk.test}}}}";
-    let deployer = User::deployer(cluster, "kiosk")?;
-    deployer.deploy("kiosk", yaml)?.fails_with("--host kiosk.test")?;
-    admin(cluster, "swarm stack grant kiosk --host kiosk.test; swarm update --proxy=on")?;
-    deployer.deploy("kiosk", yaml)?.ok()?;
-    let request = format!("curl --silent --include --noproxy '*' --header 'Host: kiosk.test' http://{}/", cluster.host(1).ip());
+    let yaml = "services: {web: {image: swarm-test/web, deploy: {replicas: 0, labels: {swarm.route: booth.test}}}}";
+    let deployer = User::deployer(cluster, "booth")?;
+    deployer.deploy("booth", yaml)?.fails_with("--host booth.test")?;
+    admin(cluster, "swarm stack grant booth --host booth.test; swarm update --proxy=on")?;
+    deployer.deploy("booth", yaml)?.ok()?;
+    let request = format!("curl --silent --include --noproxy '*' --header 'Host: booth.test' http://{}/", cluster.host(1).ip());
     let wait_for = |status: &str| {
         cluster.until(status, TIMEOUT, || {
             let response = deployer.run(&request)?.ok()?;
@@ -46,7 +46,7 @@ pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
         })
     };
     wait_for("HTTP/1.1 30")?;
-    admin(cluster, "swarm stack revoke kiosk --host kiosk.test")?;
+    admin(cluster, "swarm stack revoke booth --host booth.test")?;
     wait_for("HTTP/1.1 404")?;
-    admin(cluster, "swarm update --proxy=off; swarm stack rm kiosk").map(drop)
+    admin(cluster, "swarm update --proxy=off; swarm stack rm booth").map(drop)
 }
