@@ -10,6 +10,16 @@ use swarm_types::{
 
 /// Replaces the value of an environment variable.
 const REDACTED: &str = "<redacted>";
+/// After these words, the error of a task quotes a value that needs the right. They are those of the agent, the engine and the runtime.
+const QUOTING_ERRORS: [(&str, Right); 7] = [
+    ("environment variable", Right::Env),
+    ("expanding env", Right::Env),
+    ("expanding volume driver option", Right::Env),
+    ("failed to mount local volume", Right::Env),
+    ("failed to initialize logging driver", Right::Env),
+    ("expanding config", Right::Configs),
+    ("expanding secret", Right::Exec),
+];
 
 /// One state as one principal sees it.
 #[derive(Clone)]
@@ -82,6 +92,16 @@ impl View {
             drivers.extend(container.mounts.iter_mut().filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()));
         }
         drivers.into_iter().flat_map(|driver| driver.options.values_mut()).for_each(|value| REDACTED.clone_into(value));
+    }
+
+    /// Cuts the error of a task or of an update where it quotes a hidden value, or names the service that holds a port.
+    pub fn redact_error(&self, error: &mut String) {
+        let rights = &self.principal.rights;
+        let quotes = QUOTING_ERRORS.iter().filter(|(_, right)| !rights.has(*right)).map(|(words, _)| *words);
+        let holder = (!rights.cluster).then_some("is already in use by service");
+        if let Some(end) = quotes.chain(holder).filter_map(|words| Some(error.find(words)? + words.len())).min() {
+            error.replace_range(end.., &format!(" {REDACTED}"));
+        }
     }
 
     /// A principal of named stacks sees only what task lists and progress bars need.

@@ -58,6 +58,7 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 fn to_api(view: &View, service: &swarm_state::Service) -> Service {
     let mut service = service.to_api();
     service.previous_spec.iter_mut().chain([&mut service.spec]).for_each(|spec| view.redact(&mut spec.task_template));
+    service.update_status.iter_mut().for_each(|update| view.redact_error(&mut update.message));
     service
 }
 

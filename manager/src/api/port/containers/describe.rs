@@ -95,7 +95,7 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
             "Status": state,
             "Running": state == "running",
             "ExitCode": status.exit_code,
-            "Error": task.status.err,
+            "Error": api_task.as_ref().map(|task| &task.status.err),
             "StartedAt": if state == "created" { Timestamp::default() } else { started_at(&container) },
             "FinishedAt": if state == "exited" { task.status.timestamp } else { Timestamp::default() },
             "Health": status.healthy.then(|| json!({"Status": "healthy"})),

@@ -104,3 +104,27 @@ async fn the_own_template_of_a_task_decides_the_access_to_it() {
     grant(&world, "--bind /srv/shop").await;
     assert_eq!(refusal(TaskId::from_random([1; 16])), "");
 }
+
+#[tokio::test]
+async fn the_errors_of_tasks_and_updates_hide_values_and_other_stacks() {
+    let (world, deployer) = shop().await;
+    let viewer = Client::user(&world, UserRole::Viewer, Some("shop")).await;
+    allowed(deployer.create(&service("shop_x")).await);
+    let id = world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
+    for (error, client) in [
+        ("invalid environment variable: =hidden", &viewer),
+        ("expanding config shop_c failed: at <hidden>", &viewer),
+        ("port '80' is already in use by service 'hidden' (1) as an ingress port", &deployer),
+    ] {
+        let mut task = (**world.store.state().task(id).unwrap()).clone();
+        task.status.err = error.to_owned();
+        world.put(Object::Task(Arc::new(task))).await;
+        let update = Some(swarm_types::UpdateStatus { message: format!("update paused: {error}"), ..Default::default() });
+        world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
+        for path in ["/tasks", "/services", "/services/shop_x"] {
+            let shown = allowed(client.get(path).await).to_string();
+            assert!(shown.contains(&error[..16]) && !shown.contains("hidden"), "{shown}");
+            assert!(world.get(path).await.1.to_string().contains(error));
+        }
+    }
+}
