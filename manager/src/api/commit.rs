@@ -95,7 +95,7 @@ pub(super) async fn commit<T>(
 }
 
 /// Rejects a change of an object that the client sees and does not own, such as a granted network. Objects without a stack are the admins'.
-fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Denial> {
+pub(super) fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Denial> {
     let View { state, principal } = view;
     if principal.is_cluster_admin() {
         return Ok(());

@@ -3,7 +3,7 @@
 use crate::api::{
     ApiError, Context,
     admission::{admit, network::CreateNetwork, service::required_networks},
-    commit::{WritePlan, commit, linearizable_state, require_cluster},
+    commit::{WritePlan, check_ownership, commit, linearizable_state, require_cluster},
     ineffective,
     request::ApiRequest,
     resolve::{self, ResolveError},
@@ -15,7 +15,7 @@ use std::{net::IpAddr, sync::Arc};
 use swarm_access::{Denial, View};
 use swarm_engine_api::{FilterError, Filters};
 use swarm_planner::{FreeAddresses, remove_network};
-use swarm_state::{Key, Network, State};
+use swarm_state::{Change, Key, Network, Object, State};
 use swarm_types::{
     EndpointMode, NetworkCreated, ServiceId, Timestamp,
     network_inspection::{AddressUsage, NetworkInspection},
@@ -84,7 +84,10 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
 async fn commit_removal(context: &Context, request: &ApiRequest, target: &str) -> ApiResult<()> {
     let plan_write = |view: &View| {
         let state = &view.state;
-        let (guards, changes) = remove_network(state, resolve_network(view, target)?, crate::now())?;
+        let network = resolve_network(view, target)?;
+        // Only the owner learns whether the network is in use.
+        check_ownership(view, &[Change::delete(&Object::Network(Arc::clone(network)))])?;
+        let (guards, changes) = remove_network(state, network, crate::now())?;
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
     commit(context, request, plan_write).await

@@ -6,7 +6,7 @@ use crate::api::{
         admit,
         payload::{CreatePayload, UpdatePayload},
     },
-    commit::{WritePlan, commit, require_cluster},
+    commit::{WritePlan, check_ownership, commit, require_cluster},
     payload_kind::PayloadKind,
     request::ApiRequest,
     resolve,
@@ -77,13 +77,15 @@ pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiReque
     let plan_write = |view: &View| {
         let state = &view.state;
         let object: &Arc<PayloadObject<K>> = resolve::payload(view, &request.target)?;
+        let changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
+        // Only the owner learns whether the object is in use.
+        check_ownership(view, &changes)?;
         let services = services_using(state, object.id);
         if !services.is_empty() {
             return Err(ApiError::PayloadInUse { kind: K::NOUN, name: object.spec.name.clone(), services });
         }
         // The guard conflicts with a concurrent write that starts to use the object.
         let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
-        let changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
         Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     };
     commit(context, request, plan_write).await?;

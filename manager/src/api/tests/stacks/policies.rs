@@ -48,3 +48,11 @@ async fn a_check_lists_the_grants_that_a_file_lacks() {
     grant(&world, "--middleware sso --bind /srv/shop --secret shared --network edge").await;
     assert_eq!(check().await, json!([]));
 }
+
+#[tokio::test]
+async fn the_removal_of_a_granted_network_does_not_reveal_its_use() {
+    let (world, deployer) = shop().await;
+    grant(&world, "--network bank_net").await;
+    allowed(world.post("/services/create", &service("bank_x")).await);
+    denied(deployer.send(Request::delete("/networks/bank_net"), String::new()).await, "only its owner");
+}
