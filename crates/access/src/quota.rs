@@ -8,7 +8,7 @@ use crate::{
 use swarm_planner::{is_up_to_date, job_size, parse_constraints};
 use swarm_state::{Object, Service, State};
 use swarm_types::{
-    FailureAction, ServiceSpec, TaskState, UpdateState,
+    FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
 };
 
@@ -41,7 +41,8 @@ pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: 
         limits.extend(CEILINGS);
     }
     limits.extend(&policy.quota);
-    let before = sum_usage(state, Some(policy), old.into_iter());
+    // Old tasks earn no credit here, or each stalled update could take more than the last.
+    let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
     let mut grown = object_usage(state, Some(policy), new);
     grown.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
     if grown.is_empty() {
@@ -83,15 +84,53 @@ fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
 }
 
 fn sum_usage(state: &State, policy: Option<&StackPolicy>, stored: impl Iterator<Item = Object>) -> Amounts {
-    let mut totals: Amounts = QuotaResource::ALL.iter().map(|resource| (*resource, 0)).collect();
-    for object in stored {
-        let fallback = object.as_service().and_then(|service| rollback_target(state, service)).map(|spec| spec_usage(state, policy, spec));
-        for (resource, amount) in object_usage(state, policy, &object) {
-            let held = fallback.as_ref().map_or(amount, |fallback| amount.max(fallback[&resource]));
-            totals.entry(resource).and_modify(|total| *total = total.saturating_add(held));
+    sum_amounts(stored.map(|object| {
+        let mut usage = held_usage(state, policy, &object);
+        if let Some((service, policy)) = object.as_service().zip(policy) {
+            raise_amounts(&mut usage, running_usage(state, policy, service));
         }
+        usage
+    }))
+}
+
+/// Has an entry for every resource.
+fn sum_amounts(parts: impl Iterator<Item = Amounts>) -> Amounts {
+    let mut totals: Amounts = QuotaResource::ALL.iter().map(|resource| (*resource, 0)).collect();
+    for (resource, amount) in parts.flatten() {
+        totals.entry(resource).and_modify(|total| *total = total.saturating_add(amount));
     }
     totals
+}
+
+fn raise_amounts(amounts: &mut Amounts, minimums: Amounts) {
+    for (resource, minimum) in minimums {
+        amounts.entry(resource).and_modify(|amount| *amount = minimum.max(*amount));
+    }
+}
+
+fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
+    let mut usage = object_usage(state, policy, stored);
+    if let Some(spec) = stored.as_service().and_then(|service| rollback_target(state, service)) {
+        raise_amounts(&mut usage, spec_usage(state, policy, spec));
+    }
+    usage
+}
+
+/// Counts a replica with the higher limit of its old task, because a deployer can stall an update for ever. Omits resources without a quota.
+fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amounts {
+    let spec = &service.current.spec;
+    let total = |resource| {
+        let replicas = count_tasks(state, spec);
+        let current = task_usage(Some(policy), &spec.task_template, resource);
+        let live =
+            state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal());
+        let old = live.filter(|task| task.spec != service.current.template).filter_map(|task| state.spec(task.spec));
+        let mut excesses: Vec<_> = old.map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current)).collect();
+        excesses.sort_unstable();
+        let largest = excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
+        (resource, largest.fold(current.saturating_mul(replicas), u64::saturating_add))
+    };
+    [QuotaResource::Cpu, QuotaResource::Memory].into_iter().filter(|resource| policy.quota.contains_key(resource)).map(total).collect()
 }
 
 /// Returns the spec to which the planner may still roll back by itself. The service holds its resources until then.
@@ -117,20 +156,27 @@ fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) ->
     }
 }
 
-/// A service that is older than the quota may lack a limit. It counts with the default that its next deployment gets.
-fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -> Amounts {
-    let tasks = count_tasks(state, spec);
-    let resources = spec.task_template.resources.clone().unwrap_or_default();
+/// Returns the CPU or the memory of one task. A template that is older than the quota may lack a limit, and counts with the default.
+fn task_usage(policy: Option<&StackPolicy>, template: &TaskSpec, resource: QuotaResource) -> u64 {
+    let resources = template.resources.clone().unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
     let reserved = resources.reservations.unwrap_or_default();
-    let total = |limit: i64, reservation: i64, default: Option<u64>| {
-        let limit = if limit == 0 { default.unwrap_or_default() } else { limit.unsigned_abs() };
-        limit.max(reservation.unsigned_abs()).saturating_mul(tasks)
+    let (limit, reservation, default) = if resource == QuotaResource::Cpu {
+        (limits.nano_cpus, reserved.nano_cpus, policy.and_then(default_cpus))
+    } else {
+        (limits.memory_bytes, reserved.memory_bytes, policy.and_then(default_memory))
     };
+    let limit = if limit == 0 { default.unwrap_or_default() } else { limit.unsigned_abs() };
+    limit.max(reservation.unsigned_abs())
+}
+
+fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -> Amounts {
+    let tasks = count_tasks(state, spec);
+    let total = |resource| (resource, task_usage(policy, &spec.task_template, resource).saturating_mul(tasks));
     Amounts::from([
         (QuotaResource::Replicas, tasks),
-        (QuotaResource::Cpu, total(limits.nano_cpus, reserved.nano_cpus, policy.and_then(default_cpus))),
-        (QuotaResource::Memory, total(limits.memory_bytes, reserved.memory_bytes, policy.and_then(default_memory))),
+        total(QuotaResource::Cpu),
+        total(QuotaResource::Memory),
         (QuotaResource::Ports, spec.endpoint_spec.as_ref().map_or(0, |endpoint| endpoint.ports.len() as u64)),
     ])
 }

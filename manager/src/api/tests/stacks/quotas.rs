@@ -102,3 +102,17 @@ async fn ceilings_bind_all_but_admins_until_a_quota_replaces_them() {
     set_policy(&world, json!({"Quota": {"replicas": 2000}})).await;
     allowed(deployer.scale("shop_x", 2000).await);
 }
+
+#[tokio::test]
+async fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"memory": 1100 << 20}})).await;
+    allowed(deployer.create(&service("shop_x")).await);
+    let id = world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
+    allowed(deployer.update("shop_x", "", |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(10 << 20))).await);
+    denied(deployer.create(&service("shop_y")).await, "needs 1546MiB");
+    let mut task = (**world.store.state().task(id).unwrap()).clone();
+    task.desired_state = TaskState::Shutdown;
+    world.put(Object::Task(Arc::new(task))).await;
+    allowed(deployer.create(&service("shop_y")).await);
+}
