@@ -130,6 +130,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/containers/{path}/restart", HOST, Deploy, StartContainer),
     // Images.
     route("GET", "/distribution/{path}/json", ALL, Deploy, Distribution),
+    route("POST", "/auth", NODE, Deploy, Engine),
     route("GET", "/images/json", HOST_NODE, Read, Engine),
     route("GET", "/images/json", CLUSTER, Read, Merge(MergedRequest::Images)),
     route("GET", "/images/{path}/json", HOST_NODE, Read, Engine),

@@ -109,6 +109,11 @@ pub(super) fn a_deployer_pins_only_its_own_images(cluster: &Cluster) -> Result<(
         let response = user.run(&curl(&format!("/distribution/{image}/json")))?.ok()?;
         ensure!(response.contains(expected), "{image}: {response}");
     }
+    admin(cluster, "swarm stack grant atelier --registry 127.0.0.1:1/team")?;
+    for (registry, expected) in [("127.0.0.1:1", "connection refused"), ("127.0.0.1:2", "--registry 127.0.0.1:2")] {
+        let output = user.run(&format!("echo secret | docker login --username ann --password-stdin {registry}"))?;
+        ensure!(output.stderr.contains(expected), "{output}");
+    }
     // This is the request of Docker 29, which does not ask for the digest.
     let inspect = |field: &str| format!("docker service inspect --format '{{{{json {field}}}}}' atelier_app");
     let update = curl(&format!("/services/atelier_app/update?version=$({})", inspect(".Version.Index")));

@@ -17,6 +17,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("GET", "/version", "version", Right::Read, |call| system::version(call).boxed()).without_leader(),
     route("GET", "/info", "info", Right::Read, |call| system::info(call).boxed()),
     route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()),
+    route("GET", "/networks/none", "network.inspect", Right::Read, |_| system::engine_network("none").boxed()),
     route("GET", "/networks/host", "network.inspect", Right::Read, |_| system::engine_network("host").boxed()),
     route("GET", "/networks/bridge", "network.inspect", Right::Read, |_| system::engine_network("bridge").boxed()),
     route("GET", "/containers/json", "container.list", Right::Read, |call| describe::list(call).boxed()),
@@ -31,6 +32,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("POST", "/exec/{id}/start", "task.exec", Right::Exec, |call| exec::start(call).boxed()),
     route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed()),
     route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed()),
+    route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed()),
     route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed()),
 ];
 

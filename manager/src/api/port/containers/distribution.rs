@@ -1,4 +1,4 @@
-//! Resolves the tag of an image to a digest, through the engine of this manager's host.
+//! Resolves the tag of an image to a digest and checks a login to a registry, through the engine of this manager's host.
 
 use super::node_request::{connect_own_node, read_json, send};
 use crate::api::{
@@ -11,21 +11,58 @@ use crate::api::{
 };
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, Method, Request, StatusCode, header};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarm_access::{Denial, Principal, View, missing_registry_grant};
 use swarm_engine_api::{
-    Query,
+    Query, decode,
     pinning::{IMAGE_POINTER, omits_pinning, pin_image},
 };
 use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG, restriction::may_use_image_copy};
 use swarm_types::{
-    access::{Grants, Right},
+    access::{GrantKind, Grants, Right},
     validate::{ImageReference, InvalidSpec},
 };
 
 pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
     let distribution = resolve_image(&call.context, &call.view, &call.target, call.http.headers());
     json(StatusCode::OK, &distribution.await?)
+}
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+struct RegistryLogin {
+    username: String,
+    password: String,
+    identitytoken: String,
+    serveraddress: String,
+}
+
+/// Serves `docker login`, which precedes `--with-registry-auth`. The engine only asks the registry, and the client stores the credentials.
+pub(in crate::api::port) async fn login(mut call: PortRequest) -> ApiResult {
+    let mut login: RegistryLogin = decode(&read_in_time(call.http.body_mut()).await?)?;
+    if !login.serveraddress.is_empty() {
+        login.serveraddress = check_registry(&call.view, &login.serveraddress)?;
+    }
+    let request = Request::post("/auth").header(header::HOST, "docker").header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(json!(login).to_string().into()).map_err(ApiError::NodeRequest)?;
+    let response = send(connect_own_node(&call.context, &call.view).await?, request).await?;
+    json(StatusCode::OK, &read_json::<Value>(response).await?)
+}
+
+/// Returns the host of the address, if a stack of the client may use a repository there.
+fn check_registry(view: &View, address: &str) -> ApiResult<String> {
+    let host = address.split_once("://").map_or(address, |(_, rest)| rest).split('/').next().unwrap_or_default();
+    let policies = view.state.access().policies().filter(|policy| view.principal.rights.covers(Some(&policy.name)));
+    let mut granted = policies.flat_map(|policy| policy.grants.values(GrantKind::Registry).chain(policy.grants.values(GrantKind::Image)));
+    let image = format!("{host}/any/any");
+    // A word without a dot or a port would parse as a repository of the default registry, which needs no grant.
+    let parsed = ImageName::parse(&image).zip(ImageReference::parse(&image).ok()).filter(|(_, reference)| reference.path == "any/any");
+    let (name, reference) = parsed.ok_or_else(|| Denial("the address of a registry needs a host name with a dot or a port".to_owned()))?;
+    if !granted.any(|prefix| prefix.split('/').next() == Some(host)) {
+        check_image(view, &name, &reference)?;
+    }
+    Ok(host.to_owned())
 }
 
 async fn resolve_image(context: &Context, view: &View, image: &str, headers: &HeaderMap) -> ApiResult<Value> {

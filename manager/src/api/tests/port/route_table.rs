@@ -57,6 +57,7 @@ const EXPECTATIONS: &str = "
     POST /exec/{id}/start operator 404 404
     POST /exec/{id}/resize operator 404 404
     GET /exec/{id}/json operator 404 404
+    POST /auth deployer 503 503
     GET /distribution/{name}/json deployer 503 503
     GET /services viewer 200 200
     GET /services/{id} viewer 200 404
@@ -65,6 +66,7 @@ const EXPECTATIONS: &str = "
     POST /services/{id}/update operator 200 404
     DELETE /services/{id} deployer 200 404
     GET /networks viewer 200 200
+    GET /networks/none viewer 200 200
     GET /networks/host viewer 200 200
     GET /networks/bridge viewer 200 200
     GET /networks/{id} viewer 200 404
