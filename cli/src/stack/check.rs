@@ -6,6 +6,7 @@ use crate::output::{print_line, warn};
 use crate::query::stack_path;
 use crate::service::pin::query_distribution;
 use futures_util::{StreamExt as _, stream};
+use std::collections::BTreeSet;
 use swarm_compose::Stack;
 use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation};
 use swarm_types::validate::ImageReference;
@@ -20,7 +21,9 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     // The manager would refuse to ask a registry without a grant.
     let is_refused =
         |spec: &ServiceSpec| violations.iter().any(|found| found.field == "Image" && found.object == format!("service {}", spec.name));
-    let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
+    let mut specs: Vec<_> = stack.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
+    let mut seen = BTreeSet::new();
+    specs.retain(|spec| seen.insert(spec.task_template.container_spec.as_ref().map(|container| container.image.clone())));
     let images = stream::iter(specs).map(|spec| check_image(spec, name, &grants, cli));
     violations.extend(images.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten());
     if violations.is_empty() {
