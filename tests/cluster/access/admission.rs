@@ -32,12 +32,12 @@ pub(super) fn operator_scales_any_service(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
-    let yaml = "services: {web: {image: swarm-test/web, deploy: {replicas: 0, labels: {swarm.route: booth.test}}}}";
-    let deployer = User::deployer(cluster, "booth")?;
-    deployer.deploy("booth", yaml)?.fails_with("--host booth.test")?;
-    admin(cluster, "swarm stack grant booth --host booth.test; swarm update --proxy=on")?;
-    deployer.deploy("booth", yaml)?.ok()?;
-    let request = format!("curl --silent --include --noproxy '*' --header 'Host: booth.test' http://{}/", cluster.host(1).ip());
+    let yaml = "services: {web: {image: swarm-test/web, deploy: {replicas: 0, labels: {swarm.route: orchard.test}}}}";
+    let deployer = User::deployer(cluster, "orchard")?;
+    deployer.deploy("orchard", yaml)?.fails_with("--host orchard.test")?;
+    admin(cluster, "swarm stack grant orchard --host orchard.test; swarm update --proxy=on")?;
+    deployer.deploy("orchard", yaml)?.ok()?;
+    let request = format!("curl --silent --include --noproxy '*' --header 'Host: orchard.test' http://{}/", cluster.host(1).ip());
     let wait_for = |status: &str| {
         cluster.until(status, TIMEOUT, || {
             let response = deployer.run(&request)?.ok()?;
@@ -46,7 +46,7 @@ pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
         })
     };
     wait_for("HTTP/1.1 30")?;
-    admin(cluster, "swarm stack revoke booth --host booth.test")?;
+    admin(cluster, "swarm stack revoke orchard --host orchard.test")?;
     wait_for("HTTP/1.1 404")?;
-    admin(cluster, "swarm update --proxy=off; swarm stack rm booth").map(drop)
+    admin(cluster, "swarm update --proxy=off; swarm stack rm orchard").map(drop)
 }
