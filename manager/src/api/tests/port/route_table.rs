@@ -182,10 +182,8 @@ impl Shop {
             "update" => {
                 let (_, mut stored) = self.world.get(parent).await;
                 // An operator sends back the spec as it reads it.
-                if let Some(entry) = stored.pointer_mut("/Spec/TaskTemplate/ContainerSpec/Env/0")
-                    && !user.user.rights.has(swarm_types::access::Right::Env)
-                {
-                    *entry = json!("KEY=<redacted>");
+                if kind_of(route) == "services" && user.user.rights.role == swarm_types::access::UserRole::Operator {
+                    stored = dialer.call(user, &format!("GET {parent}"), Value::Null).await.1;
                 }
                 let body = stored.get("Spec").or(stored.get("Rights")).cloned().unwrap_or(json!({}));
                 (format!("version={}", stored["Version"]["Index"].as_u64().unwrap_or(1)), body)
