@@ -64,16 +64,18 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     ensure!(text_at(&public.container, "/HostConfig/CapDrop/0").as_deref() == Some("CAP_NET_RAW"), "{}", public.container["HostConfig"]);
     first_packets_are_filtered(cluster, &closed[1])?;
 
-    cluster.agent(WORKER).kill()?;
-    let without_agent = reached(cluster, &old, &closed);
-    cluster.agent(WORKER).start_again()?;
-    ensure!(without_agent?.is_empty(), "the rules ended with the agent");
     for (command, is_open) in [("grant", true), ("revoke", false)] {
         swarm_stdout(cluster, &format!("stack {command} jail --host-access"))?;
         wait_for_paths(cluster, &old, &closed, is_open)?;
     }
-    let restarted = cluster.host(WORKER).docker(&["restart", &old.id()?])?;
+    let restarted = cluster.host(WORKER).docker(&["restart", &public.id()?])?;
     ensure!(restarted.stderr.contains("only the swarm agent starts"), "{restarted}");
+    // This is last, because the leader may declare the node down and end its tasks.
+    cluster.agent(WORKER).kill()?;
+    let without_agent = reached(cluster, &old, &closed);
+    cluster.agent(WORKER).start_again()?;
+    ensure!(without_agent?.is_empty(), "the rules ended with the agent");
+    cluster.wait_ready(WORKER - 1, 1)?;
     remove(cluster, &["jail_x_web", "jail_old", "jail_public", "jail_first", "jail_bridge"])?;
     [1, WORKER].iter().try_for_each(|number| cluster.host(*number).docker(&["rm", "--force", "jail-host"])?.ok().map(drop))
 }
