@@ -204,7 +204,8 @@ pub(super) fn lookup_error(image: &ImageName, error: ImageError) -> ExecutorErro
 
 pub(super) async fn has_copy(client: &EngineClient, engine: &Engine, image: &str) -> Result<bool, ExecutorError> {
     match engine.docker().inspect_image(image).await {
-        Ok(_) => Ok(true),
+        // bollard cannot read the inspection of an image whose pull has skipped layers in the containerd store.
+        Ok(_) | Err(bollard::errors::Error::JsonDataError { .. }) => Ok(true),
         // The image is missing or its name is invalid. The creation of the container returns the engine's message.
         Err(error) if matches!(status_of(&error), Some(400 | 404)) => Ok(false),
         Err(error) => Err(client.classify_error(engine, error)),

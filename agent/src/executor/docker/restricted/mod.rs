@@ -3,6 +3,7 @@
 //! Invariant: the assignment says which stack a task belongs to. The labels of containers and images never do.
 
 mod grant_hint;
+mod image_settings;
 pub(super) mod images;
 mod mounts;
 pub(super) mod networks;
@@ -35,9 +36,10 @@ pub(super) async fn restrict_body(
     let Some(restriction) = &config.restriction else { return Ok(()) };
     let reference = images::RestrictedImage::new(sources, config, restriction)?.reference().await?;
     let engine = sources.client.engine().await?;
-    let image = engine.docker().inspect_image(&reference).await.map_err(|error| sources.client.classify_error(&engine, error))?;
+    let image = image_settings::read_image_settings(engine.docker(), &reference, &format!("{}.image", config.name)).await;
+    let image = image.map_err(|error| sources.client.classify_error(&engine, error))?;
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);
-    settings::restrict_settings(body, &image.config.unwrap_or_default());
+    settings::restrict_settings(body, &image);
     Ok(())
 }
