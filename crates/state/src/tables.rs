@@ -72,7 +72,7 @@ impl State {
 
     /// Returns the settings of the API port while it is on.
     #[must_use]
-    pub fn api_port(&self) -> Option<&swarm_types::access::ApiSpec> {
+    pub fn api_port(&self) -> Option<&swarm_types::ApiSpec> {
         self.cluster.as_ref()?.api.spec.api.as_deref().filter(|api| api.enabled)
     }
 

@@ -75,10 +75,27 @@ pub struct SwarmSpec {
     pub proxy: Option<Box<crate::ProxySpec>>,
     /// `None` is off. An update without this field keeps the stored value.
     #[serde(rename = "API", skip_serializing_if = "Option::is_none")]
-    pub api: Option<Box<crate::access::ApiSpec>>,
+    pub api: Option<Box<ApiSpec>>,
     /// Whether the managers write the audit log. `None` is on once `api` is set. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<bool>,
+}
+
+/// The settings of the API port, which every manager serves with TLS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ApiSpec {
+    pub enabled: bool,
+    /// The TCP port.
+    pub port: u16,
+    /// The host names and addresses under which clients reach the managers, beside the managers' own.
+    pub hosts: Vec<String>,
+}
+
+impl Default for ApiSpec {
+    fn default() -> Self {
+        Self { enabled: false, port: 2376, hosts: Vec::new() }
+    }
 }
 
 crate::text_enum::text_enum! {
