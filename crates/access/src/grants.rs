@@ -1,6 +1,6 @@
 //! Parses the values of grants. A policy stores them in a normal form, so most checks compare them literally.
 
-use std::{fmt, net::IpAddr, ops::RangeInclusive};
+use std::{fmt, net::IpAddr, ops::RangeInclusive, path::Path};
 use swarm_routing::{defined_name, parse_address, parse_host};
 use swarm_types::{
     PortProtocol,
@@ -9,6 +9,12 @@ use swarm_types::{
 };
 
 const VALUE_BYTES_MAX: usize = 512;
+/// The paths that hold sockets, devices, keys or programs of the host.
+const SYSTEM_PATHS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /usr /var/run /var/spool /var/lib/containerd \
+    /var/lib/docker /var/lib/swarm";
+const HARMLESS_BINDS: [&str; 3] = ["/etc/localtime:ro", "/etc/timezone:ro", "/etc/ssl/certs:ro"];
+const ROOT_CAPABILITIES: &str =
+    "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
 
 /// A rule of admission that the grant `field NAME` lifts.
 #[derive(Clone, Copy)]
@@ -89,6 +95,21 @@ pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
         let choices: Vec<_> = field_names().filter(|_| grant.kind == GrantKind::Field).collect();
         InvalidGrant { grant: grant.clone(), expected: format!("{expected}{}", choices.join(", ")) }
     })
+}
+
+/// Recognizes the usual grants with which a deployer can become root on a host.
+pub(crate) fn equals_root(Grant { kind, value }: &Grant) -> bool {
+    match kind {
+        GrantKind::Bind if !HARMLESS_BINDS.contains(&value.as_str()) => {
+            let path = Path::new(value.trim_end_matches(":ro"));
+            value.contains("docker.sock")
+                || SYSTEM_PATHS.split(' ').any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
+        }
+        GrantKind::Capability => ROOT_CAPABILITIES.split(' ').any(|name| name == value),
+        GrantKind::Field => Field::ALL.iter().any(|field| field.equals_root && field.name == value),
+        GrantKind::Network => value == "host",
+        _ => false,
+    }
 }
 
 /// Whether a stack of this name can have a policy. The state compares the names of policies without case.

@@ -1,7 +1,7 @@
 //! Applies an admin's change to the policy of a stack.
 
 use crate::{
-    grants::{Bind, Field, InvalidGrant, is_stack_name, normalize_grant},
+    grants::{Bind, InvalidGrant, equals_root, is_stack_name, normalize_grant},
     quota::{format_amount, stack_usage},
 };
 use std::path::Path;
@@ -15,12 +15,6 @@ use swarm_types::{
 
 /// Limits the grants and the constraints of a stack together, because a write under a quota stores the whole policy.
 const ENTRIES_MAX: usize = 1000;
-/// The paths that hold sockets, devices, keys or programs of the host.
-const SYSTEM_PATHS: &str = "/bin /boot /dev /etc /lib /lib64 /proc /root /run /sbin /sys /usr /var/run /var/spool /var/lib/containerd \
-    /var/lib/docker /var/lib/swarm";
-const HARMLESS_BINDS: [&str; 3] = ["/etc/localtime:ro", "/etc/timezone:ro", "/etc/ssl/certs:ro"];
-const ROOT_CAPABILITIES: &str =
-    "ALL BPF DAC_READ_SEARCH MAC_ADMIN MAC_OVERRIDE PERFMON SYS_ADMIN SYS_BOOT SYS_MODULE SYS_PTRACE SYS_RAWIO SYS_TIME";
 
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
@@ -124,20 +118,6 @@ fn warn_of_grant(state: &State, stack: &str, grant: &Grant) -> Option<String> {
         _ => return None,
     };
     Some(format!("with {grant}, a deployer of stack {stack} {effect}"))
-}
-
-fn equals_root(Grant { kind, value }: &Grant) -> bool {
-    match kind {
-        GrantKind::Bind if !HARMLESS_BINDS.contains(&value.as_str()) => {
-            let path = Path::new(value.trim_end_matches(":ro"));
-            value.contains("docker.sock")
-                || SYSTEM_PATHS.split(' ').any(|system| path.starts_with(system) || Path::new(system).starts_with(path))
-        }
-        GrantKind::Capability => ROOT_CAPABILITIES.split(' ').any(|name| name == value),
-        GrantKind::Field => Field::ALL.iter().any(|field| field.equals_root && field.name == value),
-        GrantKind::Network => value == "host",
-        _ => false,
-    }
 }
 
 /// Writes an update as the flags of `swarm stack grant`, `revoke` and `quota`.

@@ -2,7 +2,7 @@
 
 use crate::{
     View,
-    grants::{Field, normalize_grant},
+    grants::{Field, equals_root, normalize_grant},
 };
 use std::collections::BTreeSet;
 use swarm_routing::defined_objects;
@@ -70,9 +70,12 @@ impl Checker<'_> {
         if matches!(self.origin, Origin::Stored(lowest) if risk < lowest) || self.violations.len() == VIOLATIONS_MAX {
             return;
         }
-        let message = message.as_ref().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        let mut message: String = message.as_ref().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
         let grant = grant.filter(|grant| grant.kind != GrantKind::Label || !grant.value.ends_with('*'));
         let grant = grant.and_then(|grant| normalize_grant(&grant).ok());
+        if grant.as_ref().is_some_and(equals_root) {
+            message.push_str(" (its grant equals root on the hosts)");
+        }
         let violation = Violation { object: self.object.clone(), field: field.to_owned(), message, grant };
         if !self.violations.contains(&violation) {
             self.violations.push(violation);

@@ -66,10 +66,7 @@ pub(super) fn check_container(checker: &mut Checker<'_>, container: &ContainerSp
     if let Some(HealthConfig { test: _, interval, timeout: _, start_period: _, start_interval, retries: _ }) = healthcheck {
         checker.check_field(Field::HEALTHCHECK, [*interval, *start_interval].iter().all(|span| *span == 0 || *span >= SECOND));
     }
-    for server in dns_config.iter().flat_map(|DnsConfig { nameservers, search: _, options: _ }| nameservers) {
-        let server = server.parse::<IpAddr>().map_or_else(|_| server.clone(), |address| address.to_string());
-        checker.require(Risk::Deployment, "DNSConfig", GrantKind::Dns, &server);
-    }
+    dns_config.iter().for_each(|config| check_dns(checker, config));
     check_files(checker, secrets, configs);
     for name in sysctls.keys().filter(|name| !is_free_sysctl(name)) {
         checker.require(Risk::Deployment, "Sysctls", GrantKind::Sysctl, name);
@@ -84,6 +81,16 @@ pub(super) fn check_container(checker: &mut Checker<'_>, container: &ContainerSp
         checker.check_field(Field::ULIMITS, matches!(name.as_str(), "nofile" | "nproc") && is_capped);
     }
     checker.check_field(Field::OOM_SCORE, *oom_score_adj >= 0);
+}
+
+fn check_dns(checker: &mut Checker<'_>, DnsConfig { nameservers, search, options }: &DnsConfig) {
+    for server in nameservers {
+        let server = server.parse::<IpAddr>().map_or_else(|_| server.clone(), |address| address.to_string());
+        checker.require(Risk::Deployment, "DNSConfig", GrantKind::Dns, &server);
+    }
+    if search.iter().chain(options).any(|word| word.contains(char::is_control)) {
+        checker.report(Risk::Deployment, "DNSConfig", "a search domain or an option must have no control character", None);
+    }
 }
 
 fn is_free_sysctl(name: &str) -> bool {

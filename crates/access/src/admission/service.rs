@@ -101,6 +101,9 @@ fn check_attachment(checker: &mut Checker<'_>, NetworkAttachmentConfig { target,
         ("none", _) => {}
         ("host", _) => checker.require(Risk::Host, "Networks", GrantKind::Network, target),
         ("bridge", _) => checker.require(Risk::OtherStacks, "Networks", GrantKind::Network, target),
+        (_, Some(network)) if network.spec.ingress => {
+            checker.report(Risk::Deployment, "Networks", "a service joins the ingress network only by a published port or a route", None);
+        }
         (_, Some(network)) => checker.check_reference("Networks", GrantKind::Network, &network.spec.name, Some(&network.spec.labels)),
         (_, None) => checker.check_reference("Networks", GrantKind::Network, target, None),
     }

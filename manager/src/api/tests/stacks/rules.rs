@@ -93,13 +93,18 @@ rows! {
     ]
     attachments: services [
         ["/TaskTemplate/Networks", [{"Target": "none"}], FREE],
+        ["/TaskTemplate/Networks", [{"Target": "ingress"}], NEVER],
         ["/TaskTemplate/Networks", [], "--network bridge"],
         ["/TaskTemplate/Networks", [{"Target": "host"}], "--network host"],
         ["/TaskTemplate/Networks", [{"Target": "bank_net"}], "--network bank_net"],
         ["/TaskTemplate/Networks", [{"Target": "shop_net", "DriverOpts": {"a": "b"}}], "--field Networks.DriverOpts"],
     ]
     aliases_and_hostname: services [["/TaskTemplate/Networks", [{"Target": "shop_net", "Aliases": ["db"]}], FREE], ["Hostname", "db", FREE]]
-    name_servers: services [["DNSConfig/Search", ["a.test"], FREE], ["DNSConfig/Nameservers", ["192.0.2.1"], "--dns 192.0.2.1"]]
+    name_servers: services [
+        ["DNSConfig/Search", ["a.test"], FREE],
+        ["DNSConfig/Search", ["a\tb"], NEVER],
+        ["DNSConfig/Nameservers", ["192.0.2.1"], "--dns 192.0.2.1"],
+    ]
     ports: services [
         ["/EndpointSpec/Ports", [{"TargetPort": 80, "PublishedPort": 8080}], "--port 8080"],
         ["/EndpointSpec/Ports", [{"TargetPort": 80, "Protocol": "udp"}], "--port 0/udp"],
@@ -252,4 +257,12 @@ async fn a_service_account_needs_a_scope() {
     for (value, status) in [("viewer", StatusCode::BAD_REQUEST), ("viewer:cluster", StatusCode::CREATED)] {
         assert_eq!(world.post("/services/create", &with(spec("web"), "/Labels/swarm.api", json!(value))).await.0, status);
     }
+}
+
+#[tokio::test]
+async fn a_refusal_says_which_grant_equals_root() {
+    let (_world, deployer) = shop().await;
+    let spec = with_container(service("shop_x"), "CapabilityAdd", json!(["IPC_LOCK", "SYS_TIME"]));
+    let refusal = denied(deployer.create(&spec).await, "SYS_TIME is not granted (its grant equals root on the hosts)");
+    assert_eq!(refusal.matches("equals root").count(), 1);
 }
