@@ -45,7 +45,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(2, 1)?;
-    shell::admin(&cluster, "swarm update --api=on")?;
+    // The worker must keep its tasks while a check restarts its agent, however long that takes under load.
+    shell::admin(&cluster, "swarm update --api=on --dispatcher-heartbeat 30s")?;
     (1..WORKER).try_for_each(|manager| shell::wait_for_port(&cluster, manager))?;
     Ok(cluster)
 }
