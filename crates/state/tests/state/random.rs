@@ -214,7 +214,8 @@ proptest! {
             }
         }
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
-        prop_assert_eq!(objects + state.certificates().count() + usize::from(state.cluster().is_some()), watched.len());
+        let objects = objects + state.certificates().count() + state.access().policies().count();
+        prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }
 
     #[test]
