@@ -199,8 +199,11 @@ proptest! {
                 prop_assert!(undone == before, "a conflict leaves no trace");
             }
             check_indexes(&state)?;
-            // Replaying the events reproduces the tables.
-            for event in &applied.events {
+            // Replaying the events reproduces the tables. Audit records are appended, and have no key of their own.
+            let (records, events): (Vec<_>, Vec<_>) = applied.events.iter().partition(|event| event.key == Key::AuditRecord);
+            let appended = state.access().audit_log().after(before.access().audit_log().last_sequence());
+            prop_assert_eq!(appended.len(), records.len());
+            for event in events {
                 prop_assert_eq!(watched.get(&event.key), event.old.as_ref());
                 match &event.new {
                     Some(new) => watched.insert(event.key, new.clone()),
