@@ -8,6 +8,7 @@
 //! The crate has no clock, randomness or I/O.
 
 mod principal;
+pub mod resolve;
 mod view;
 
 mod admission;

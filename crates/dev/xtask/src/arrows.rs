@@ -22,6 +22,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-routing", &["swarm-types"]),
     ("swarm-protocol", &["swarm-types", "swarm-routing"]),
     ("swarm-access", &["swarm-types", "swarm-planner", "swarm-routing", "swarm-template", "swarm-state", "swarm-protocol"]),
+    (
+        "swarm-summary",
+        &["swarm-types", "swarm-engine-api", "swarm-state", "swarm-planner", "swarm-access", "swarm-protocol", "swarm-template"],
+    ),
     ("swarm-raftlog", &["swarm-aead", "swarm-files", "swarm-types", "swarm-state"]),
     ("swarm-pki", &["swarm-aead", "swarm-files", "swarm-types"]),
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
@@ -53,6 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-state",
             "swarm-planner",
             "swarm-access",
+            "swarm-summary",
             "swarm-routing",
             "swarm-raftlog",
             "swarm-pki",
@@ -77,6 +82,7 @@ const PURE: &[&str] = &[
     "swarm-planner",
     "swarm-protocol",
     "swarm-access",
+    "swarm-summary",
     "swarm-routing",
     "swarm-template",
 ];
