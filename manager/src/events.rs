@@ -197,7 +197,14 @@ fn kind(key: Key) -> Option<&'static str> {
         Key::Network(_) => Some("network"),
         Key::Secret(_) => Some("secret"),
         Key::Config(_) => Some("config"),
-        Key::Cluster | Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::User(_) | Key::StackPolicy(_) | Key::AuditRecord => None,
+        Key::Cluster
+        | Key::Task(_)
+        | Key::Spec(_)
+        | Key::Certificate(_)
+        | Key::User(_)
+        | Key::BrowserSession(_)
+        | Key::StackPolicy(_)
+        | Key::AuditRecord => None,
     }
 }
 

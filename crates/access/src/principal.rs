@@ -2,7 +2,7 @@
 
 use std::fmt;
 use swarm_protocol::Subject;
-use swarm_state::State;
+use swarm_state::{BrowserSession, SessionIssuer, SessionStage, State};
 use swarm_types::{
     TaskId, TaskState, Timestamp,
     access::{API_LABEL, Right, Rights, ServiceAccount, UserRole},
@@ -19,6 +19,8 @@ pub struct Principal {
 pub enum PrincipalName {
     /// A client of an agent's socket.
     Local,
+    /// A browser that has logged in with the link of such a client.
+    LocalBrowser,
     User(String),
     /// A task of this service.
     ServiceAccount(String),
@@ -34,6 +36,10 @@ pub enum InvalidCredential {
     Expired { user: String, at: Timestamp },
     #[error("the task has ended, or its service no longer has this service account")]
     ServiceAccount,
+    #[error("this browser is not logged in; `swarm ui` prints a login link")]
+    Session,
+    #[error("the login link is used, expired or revoked; `swarm ui` prints a new one")]
+    LoginLink,
 }
 
 /// A refusal for the client and for the audit log. It names the right or the field, and the command that grants it. It never has the value
@@ -55,6 +61,10 @@ impl Principal {
             Subject::Local => Ok(Self::local()),
             Subject::Anonymous => Err(InvalidCredential::Missing),
             Subject::Task(id) => Self::of_task(state, id).ok_or(InvalidCredential::ServiceAccount),
+            Subject::Browser(id) => {
+                let session = state.access().session(id).filter(|session| session.stage == SessionStage::LoggedIn);
+                session.and_then(|session| Self::of_session(state, session, now)).ok_or(InvalidCredential::Session)
+            }
             Subject::User(user, credential) => {
                 let user = &state.access().user(user).ok_or(InvalidCredential::Unknown)?.api;
                 let credential = user.credentials.iter().find(|stored| stored.id == credential).ok_or(InvalidCredential::Unknown)?;
@@ -64,6 +74,23 @@ impl Principal {
                 Ok(Self { name: PrincipalName::User(user.name.clone()), rights: user.rights.clone() })
             }
         }
+    }
+
+    /// Returns `None` if the link or the session has ended. It lasts only while its issuer could request it again.
+    #[must_use]
+    pub fn of_session(state: &State, session: &BrowserSession, now: Timestamp) -> Option<Self> {
+        let own = match session.user {
+            Some((user, credential)) => Self::of(state, Subject::User(user, credential), now).ok()?,
+            None => Self { name: PrincipalName::LocalBrowser, ..Self::local() },
+        };
+        let issuer = match session.issuer {
+            SessionIssuer::Local => Subject::Local,
+            SessionIssuer::User(user, credential) => Subject::User(user, credential),
+            SessionIssuer::Session(id) => Subject::Browser(id),
+        };
+        let issuer = Self::of(state, issuer, now).ok()?;
+        let may_issue = issuer == own || (issuer.rights.has(Right::Users) && issuer.rights.includes(&own.rights));
+        (may_issue && now < session.expires_at).then_some(own)
     }
 
     /// A task loses rights with its service. It never gains any, because a user may have entered it under the earlier ones.
@@ -107,6 +134,7 @@ impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.name {
             PrincipalName::Local => f.write_str("the local client"),
+            PrincipalName::LocalBrowser => f.write_str("the browser of a local client"),
             PrincipalName::User(name) => write!(f, "user {name}"),
             PrincipalName::ServiceAccount(name) => write!(f, "the service account of {name}"),
         }
@@ -118,6 +146,7 @@ impl fmt::Display for PrincipalName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Local => f.write_str("(local)"),
+            Self::LocalBrowser => f.write_str("(local-ui)"),
             Self::User(name) => f.write_str(name),
             Self::ServiceAccount(name) => write!(f, "service:{name}"),
         }

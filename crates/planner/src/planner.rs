@@ -129,7 +129,16 @@ impl Planner {
                 }
                 (Key::Cluster, ..) => self.dirty_set.all = true,
                 // Secrets and configs do not affect placement.
-                (Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::StackPolicy(_) | Key::AuditRecord, ..) => {}
+                (
+                    Key::Secret(_)
+                    | Key::Config(_)
+                    | Key::Certificate(_)
+                    | Key::User(_)
+                    | Key::BrowserSession(_)
+                    | Key::StackPolicy(_)
+                    | Key::AuditRecord,
+                    ..,
+                ) => {}
                 // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
             }

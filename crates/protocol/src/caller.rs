@@ -1,7 +1,7 @@
 //! Names the client on whose behalf a request runs.
 
 use std::sync::Arc;
-use swarm_types::{CredentialId, TaskId, UserId};
+use swarm_types::{BrowserSessionId, CredentialId, TaskId, UserId};
 
 /// The subject of a certificate may be longer. The rest is cut off in the header.
 const HEADER_CHARS_MAX: usize = 256;
@@ -42,6 +42,7 @@ pub enum Subject {
     /// A client of an agent's socket or of the manager's private socket.
     Local,
     User(UserId, CredentialId),
+    Browser(BrowserSessionId),
     /// A task with a service account.
     Task(TaskId),
     Anonymous,
@@ -54,6 +55,7 @@ impl Subject {
         let parse = |value| match str::from_utf8(value).ok()?.split(' ').collect::<Vec<_>>()[..] {
             ["local"] => Some(Self::Local),
             ["user", user, credential] => Some(Self::User(user.parse().ok()?, credential.parse().ok()?)),
+            ["browser", session] => session.parse().ok().map(Self::Browser),
             ["task", task] => task.parse().ok().map(Self::Task),
             _ => None,
         };
@@ -65,6 +67,7 @@ impl Subject {
         match self {
             Self::Local => "local".to_owned(),
             Self::User(user, credential) => format!("user {user} {credential}"),
+            Self::Browser(session) => format!("browser {session}"),
             Self::Task(task) => format!("task {task}"),
             Self::Anonymous => "anonymous".to_owned(),
         }

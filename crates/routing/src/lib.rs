@@ -30,7 +30,7 @@ pub use labels::{InvalidRouteLabel, Problem, RouteAdmission, check_route_labels,
 pub use middleware::Middleware;
 pub use normalize::{normalize_host, normalize_path, parse_host};
 pub use pattern::{InvalidPattern, Pattern};
-pub use route::{Backend, Route, RouteKind, StickyCookie, UpstreamProtocol};
+pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, UpstreamProtocol};
 pub use route_spec::{InvalidRoute, RouteSpec};
 pub use rule::{RequestHead, Rule, TextMatcher};
 pub use table::RouteTable;

@@ -29,6 +29,26 @@ pub struct Route {
     pub sticky_cookie: Option<StickyCookie>,
     /// The reason why the route answers every request with 503. It is for the operator, not for clients.
     pub closed: Option<String>,
+    /// Set in the routes of the web UI, which have no backends and belong to no stored service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managers: Option<ManagerPorts>,
+}
+
+/// The API ports of the managers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerPorts {
+    /// DNS names or IP addresses.
+    pub hosts: Vec<String>,
+    pub port: u16,
+    /// The root that verifies the ports, PEM.
+    pub ca_certificate: String,
+}
+
+impl ManagerPorts {
+    /// Needs no credential. The status is 204 if the manager has a quorum.
+    pub const HEALTH_PATH: &str = "/ui/_health";
+    /// The certificate of every API port has this name, and their CA certifies no other server.
+    pub const SERVER_NAME: &str = "localhost";
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 /// Routes with a value for each. A lookup tries only the routes for the request's host and those for all hosts.
 ///
-/// Between equal priorities a guarded or closed route comes first, then one for exact hosts, then the lower name.
+/// The web UI precedes all routes. Between equal priorities a guarded or closed route comes first, then one for exact hosts, then the lower name.
 #[derive(Debug)]
 pub struct RouteTable<T> {
     /// In the order of precedence.
@@ -31,7 +31,7 @@ impl<T> RouteTable<T> {
         let mut entries: Vec<_> = routes.into_iter().collect();
         entries.sort_by_cached_key(|(route, _)| {
             let is_exact = route.rule.requires_host() && !route.rule.hosts().iter().any(|host| host.starts_with('*'));
-            (Reverse((route.priority, route.is_restricted(), is_exact)), route.name.clone())
+            (Reverse((route.managers.is_some(), route.priority, route.is_restricted(), is_exact)), route.name.clone())
         });
         let mut plain = HostIndex::default();
         let mut tls = HostIndex::default();

@@ -1,16 +1,19 @@
-//! Stores users, the policies of stacks and the audit log, and indexes the objects by their stack.
+//! Stores users, browser sessions, the policies of stacks and the audit log, and indexes the objects by their stack.
 
 use crate::{
-    Key, Object,
+    Key, KeyedChain, Object,
     audit_log::AuditLog,
     name::NameKey,
     named_table::{Named, NamedTable},
 };
-use imbl::OrdSet;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_types::{
-    CredentialId, Labels, StackPolicyId, UserId,
+    BrowserSessionId, CredentialId, Labels, StackPolicyId, Timestamp, UserId, Version,
     access::{self as api, StackPolicy, stack_of},
 };
 
@@ -45,10 +48,48 @@ impl Named for StackPolicy {
     }
 }
 
+/// A login link, or the session that it has become.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrowserSession {
+    pub id: BrowserSessionId,
+    pub version: Version,
+    /// The session ends when this credential is revoked. `None` is the admin of a local socket.
+    pub user: Option<(UserId, CredentialId)>,
+    pub issuer: SessionIssuer,
+    pub stage: SessionStage,
+    /// The SHA-256 of the code of a link, or of the key and the cookie of a session, in hexadecimal.
+    pub digest: String,
+    pub expires_at: Timestamp,
+}
+
+/// The client that has requested a login link. The session ends with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionIssuer {
+    Local,
+    User(UserId, CredentialId),
+    Session(BrowserSessionId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionStage {
+    Link,
+    LoggedIn,
+}
+
+/// The certificate that all managers serve on the API port. It is stored because a browser asks its user again about each new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiCertificate {
+    pub names: BTreeSet<String>,
+    pub keyed: KeyedChain,
+    /// The SHA-256 of the certificate, in hexadecimal.
+    pub fingerprint: String,
+}
+
 /// The tables of access control: see [`State::access`](crate::State::access).
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessTables {
     pub(crate) users: NamedTable<User>,
+    pub(crate) sessions: OrdMap<BrowserSessionId, Arc<BrowserSession>>,
     pub(crate) policies: NamedTable<StackPolicy>,
     pub(crate) audit_log: AuditLog,
     /// The objects that have a stack. Stacks whose names differ only in case share a key.
@@ -69,6 +110,16 @@ impl AccessTables {
 
     pub fn users(&self) -> impl Iterator<Item = &Arc<User>> {
         self.users.values()
+    }
+
+    #[must_use]
+    pub fn session(&self, id: BrowserSessionId) -> Option<&Arc<BrowserSession>> {
+        self.sessions.get(&id)
+    }
+
+    /// Includes the sessions that have ended since the last login.
+    pub fn sessions(&self) -> impl Iterator<Item = &Arc<BrowserSession>> {
+        self.sessions.values()
     }
 
     /// The case must match, as it must in the label of an object.

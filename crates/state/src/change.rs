@@ -1,11 +1,11 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{Certificate, Cluster, Network, Node, Service, Task, User};
+use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, Task, User};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId,
-    StackPolicyId, TaskId, TaskState, UserId, Version,
+    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId,
+    SharedSpec, SpecId, StackPolicyId, TaskId, TaskState, UserId, Version,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -51,6 +51,7 @@ pub enum Object {
     Config(Arc<Config>),
     Certificate(Arc<Certificate>),
     User(Arc<User>),
+    BrowserSession(Arc<BrowserSession>),
     StackPolicy(Arc<StackPolicy>),
     /// Can only be created. Applying sets its sequence number.
     AuditRecord(Arc<AuditRecord>),
@@ -69,6 +70,7 @@ pub enum Key {
     Config(ConfigId),
     Certificate(CertificateId),
     User(UserId),
+    BrowserSession(BrowserSessionId),
     StackPolicy(StackPolicyId),
     /// The next record of the audit log. It never exists, so records never conflict.
     AuditRecord,
@@ -88,6 +90,7 @@ pub enum Table {
     Users,
     StackPolicies,
     AuditLog,
+    BrowserSessions,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -138,6 +141,7 @@ impl Object {
             Self::Config(c) => Key::Config(c.id),
             Self::Certificate(c) => Key::Certificate(c.id),
             Self::User(u) => Key::User(u.api.id),
+            Self::BrowserSession(s) => Key::BrowserSession(s.id),
             Self::StackPolicy(p) => Key::StackPolicy(p.id),
             Self::AuditRecord(_) => Key::AuditRecord,
         }
@@ -156,6 +160,7 @@ impl Object {
             Self::Config(c) => c.version,
             Self::Certificate(c) => c.version,
             Self::User(u) => u.api.version,
+            Self::BrowserSession(s) => s.version,
             Self::StackPolicy(p) => p.version,
         }
     }
@@ -202,6 +207,7 @@ impl Key {
             Self::Config(_) => Table::Configs,
             Self::Certificate(_) => Table::Certificates,
             Self::User(_) => Table::Users,
+            Self::BrowserSession(_) => Table::BrowserSessions,
             Self::StackPolicy(_) => Table::StackPolicies,
             Self::AuditRecord => Table::AuditLog,
         }
@@ -222,6 +228,7 @@ impl Table {
             | Self::Configs
             | Self::Certificates
             | Self::Users
+            | Self::BrowserSessions
             | Self::StackPolicies
             | Self::AuditLog => Release::FIRST,
         }

@@ -30,7 +30,7 @@ pub mod tables;
 mod task_table;
 pub mod view;
 
-pub use access::{AccessTables, User};
+pub use access::{AccessTables, ApiCertificate, BrowserSession, SessionIssuer, SessionStage, User};
 pub use apply::{ApplyOutcome, Event};
 pub use audit_log::AuditLog;
 pub use certificate::*;

@@ -60,6 +60,9 @@ pub struct Cluster {
     /// The CA for users and for the API port. It is apart from the root CA, so that no user can pose as a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_ca: Option<KeyedChain>,
+    /// `None` until the first login link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_certificate: Option<crate::ApiCertificate>,
 }
 
 /// A manager of a newer epoch of the same cluster.
@@ -126,6 +129,7 @@ impl Cluster {
             route_ca: None,
             acme_account: None,
             user_ca: None,
+            api_certificate: None,
         }
     }
 

@@ -76,6 +76,12 @@ impl State {
         self.cluster.as_ref()?.api.spec.api.as_deref().filter(|api| api.enabled)
     }
 
+    /// Returns the name of the web UI while the proxy serves it.
+    #[must_use]
+    pub fn ui_host(&self) -> Option<&str> {
+        self.proxy().and(self.api_port()).map(|api| api.ui_host.as_str()).filter(|host| !host.is_empty())
+    }
+
     /// Returns the release that every manager must have. It never decreases.
     #[must_use]
     pub fn min_release(&self) -> Release {
@@ -289,6 +295,7 @@ impl State {
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
+            Key::BrowserSession(id) => self.access.sessions.get(&id).cloned().map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.get(&id).cloned().map(Object::StackPolicy),
             Key::AuditRecord => None,
         }
@@ -323,6 +330,7 @@ impl State {
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
             Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
             Object::User(new) => self.access.users.insert(new).map(Object::User),
+            Object::BrowserSession(new) => self.access.sessions.insert(new.id, new).map(Object::BrowserSession),
             Object::StackPolicy(new) => self.access.policies.insert(new).map(Object::StackPolicy),
             Object::AuditRecord(new) => {
                 self.access.audit_log.append(new);
@@ -376,6 +384,7 @@ impl State {
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
             Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
+            Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
             Key::AuditRecord => None,
             Key::Service(id) => {

@@ -121,6 +121,8 @@ id!(/// A user of the API port.
     UserId);
 id!(/// One certificate or token of a user.
     CredentialId);
+id!(/// A login link, and the session of a browser that it becomes.
+    BrowserSessionId);
 id!(/// The grants and the quota of one stack name.
     StackPolicyId);
 id!(/// A task template, which the tasks of one service version share.

@@ -28,9 +28,13 @@ const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
 
 /// Starts the record of an allowed request. It also names a user whose credential is no longer valid.
 pub(super) fn new_record(state: &State, subject: Subject, caller: &Caller, action: &str) -> AuditRecord {
+    let name_user = |id| state.access().user(id).map(|user| PrincipalName::User(user.api.name.clone()));
     let name = match subject {
         Subject::Local => Some(PrincipalName::Local),
-        Subject::User(id, _) => state.access().user(id).map(|user| PrincipalName::User(user.api.name.clone())),
+        Subject::User(id, _) => name_user(id),
+        Subject::Browser(id) => {
+            state.access().session(id).and_then(|session| session.user.map_or(Some(PrincipalName::LocalBrowser), |(id, _)| name_user(id)))
+        }
         Subject::Task(id) => {
             state.task(id).and_then(|task| state.spec(task.spec)).map(|spec| PrincipalName::ServiceAccount(spec.service_name.clone()))
         }
@@ -80,6 +84,8 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::AuditRecord => 2,
+        // The write of a session brings its own record.
+        Key::BrowserSession(_) => 3,
     };
     let Some(change) = changes.iter_mut().min_by_key(rank).filter(|change| change.key() != Key::AuditRecord) else { return };
     let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
@@ -121,7 +127,12 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
             return (&user.api.name, stacks.first().filter(|_| stacks.len() == 1).map(String::as_str));
         }
         Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
-        Object::Cluster(_) | Object::Task(_) | Object::Spec(_) | Object::Certificate(_) | Object::AuditRecord(_) => "",
+        Object::Cluster(_)
+        | Object::Task(_)
+        | Object::Spec(_)
+        | Object::Certificate(_)
+        | Object::BrowserSession(_)
+        | Object::AuditRecord(_) => "",
     };
     (name, object.stack())
 }

@@ -116,6 +116,12 @@ pub enum ApiError {
     TooMany(&'static str),
     #[error("the request was ended because its rights changed, the API port closed, or the manager lost the quorum")]
     AccessEnded,
+    #[error("this path needs a WebSocket of version 13 over HTTP/1.1")]
+    NoWebSocket,
+    #[error("the web UI needs the API port, which is off; open it with `swarm update --api=on`")]
+    PortOff,
+    #[error("service '{service}' has a route for {host}; remove that route or choose another name with --ui-host")]
+    UiHostRouted { host: String, service: String },
     #[error("client version {0} is too old. Minimum supported API version is {oldest}, please upgrade your client to a newer version", oldest = ApiVersion::OLDEST)]
     VersionTooOld(ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {newest}", newest = ApiVersion::NEWEST)]
@@ -305,6 +311,7 @@ impl ApiError {
             Self::Denied(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
             Self::TooManyFailures(_) | Self::TooMany(_) => WireFormat::Plain(StatusCode::TOO_MANY_REQUESTS),
             Self::AccessEnded => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::NoWebSocket | Self::PortOff | Self::UiHostRouted { .. } => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::User(UserError::Exists(_)) => WireFormat::Plain(StatusCode::CONFLICT),
             Self::User(_) | Self::VersionTooOld(_) | Self::VersionTooNew(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::PortOfApi(_) | Self::ApiPortPublished { .. } => WireFormat::Rpc(InvalidArgument),

@@ -9,6 +9,7 @@ mod auth_servers;
 mod claims;
 mod middlewares;
 mod pools;
+mod web_ui;
 
 use crate::{
     labels::{Problem, Report, Router, redirect_to_https},
@@ -109,6 +110,7 @@ impl<'a> Resolver<'a> {
                 passes_host: pool.options.passes_host,
                 sticky_cookie: pool.options.sticky_cookie.clone(),
                 closed: closed.clone(),
+                managers: None,
             }
         };
         router.kinds.iter().enumerate().map(build_route).collect()

@@ -11,7 +11,7 @@ pub struct AuditRecord {
     #[serde(skip_serializing_if = "is_default")]
     pub sequence: u64,
     pub time: Timestamp,
-    /// A user, `service:NAME` for a service account, `(local)` for the sockets of an agent, or `(unknown)`.
+    /// A user, `service:NAME` for a service account, `(local)` for the sockets of an agent, `(local-ui)` for their login links, or `(unknown)`.
     pub user: String,
     /// The client's IP address, its uid on a local socket, or its task.
     pub address: String,

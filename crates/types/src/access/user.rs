@@ -193,3 +193,27 @@ pub struct IssuedCredential {
     pub token: String,
     pub warnings: Vec<String>,
 }
+
+/// The body of `POST /swarm/login-links`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct LoginLinkRequest {
+    /// Empty for the client itself.
+    pub user: String,
+}
+
+/// Logs one browser in. The API shows it once, and stores only its digest.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LoginLink {
+    /// The same code at each address, the preferred one first.
+    #[serde(rename = "URLs")]
+    pub urls: Vec<String>,
+    pub expires_at: Timestamp,
+    /// The name of the session in the audit log.
+    pub user: String,
+    /// Whether the first URL leads to the proxy, which has its own certificates.
+    pub uses_proxy: bool,
+    /// The SHA-256 of the certificate of the API port, in hexadecimal.
+    pub fingerprint: String,
+}

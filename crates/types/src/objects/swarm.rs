@@ -90,11 +90,14 @@ pub struct ApiSpec {
     pub port: u16,
     /// The host names and addresses under which clients reach the managers, beside the managers' own.
     pub hosts: Vec<String>,
+    /// The DNS name under which the proxy serves the web UI. Empty for none.
+    #[serde(rename = "UIHost", skip_serializing_if = "String::is_empty")]
+    pub ui_host: String,
 }
 
 impl Default for ApiSpec {
     fn default() -> Self {
-        Self { enabled: false, port: 2376, hosts: Vec::new() }
+        Self { enabled: false, port: 2376, hosts: Vec::new(), ui_host: String::new() }
     }
 }
 

@@ -85,8 +85,13 @@ pub fn check_api(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
         (!(api.enabled && is_proxy_port), "the proxy and the API need different ports"),
         (api.hosts.len() <= 64, "it can have at most 64 hosts"),
         (api.hosts.iter().all(|host| is_api_host(host)), "a host must be a DNS name or an IP address, without a port"),
+        (api.ui_host.is_empty() || is_ui_host(&api.ui_host), "the host of the web UI must be a DNS name in lower case, without a port"),
     ];
     rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(InvalidSwarmSpec::Api(rule)))
+}
+
+fn is_ui_host(host: &str) -> bool {
+    is_api_host(host) && host.parse::<std::net::IpAddr>().is_err() && !host.contains(char::is_uppercase)
 }
 
 /// Whether the certificate of the API port can name this host.

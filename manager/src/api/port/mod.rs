@@ -16,6 +16,8 @@ mod dispatch;
 mod limits;
 mod open_request;
 mod request;
+#[allow(dead_code)]
+mod websocket;
 
 pub(super) mod containers;
 pub(super) mod routes;
