@@ -7,8 +7,8 @@ help: ## List the targets
 setup: ## Install missing Debian packages (needs root or sudo)
 	@sh scripts/setup.sh
 
-build: ## Build the binaries into target/debug
-	@cargo build --workspace --locked
+build: ## Build the web UI, and the binaries into target/debug
+	@sh scripts/web.sh && cargo build --workspace --locked
 
 test: setup ## Set up, build and run all tests, including cluster tests; ONLY=drain filters, REPEAT=20 repeats
 	@ONLY="$(ONLY)" REPEAT="$(REPEAT)" sh scripts/test.sh
@@ -51,8 +51,8 @@ release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums 
 reference: ## Write docs/reference/commands.md from the flags
 	@cargo run --quiet --locked --package swarm-cli -- reference >docs/reference/commands.md
 
-check: ## Check format, lints, dependencies, import cycles, names and rustdoc; needs cargo-deny
-	@cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses && RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
+check: ## Check format, types, lints, dependencies, import cycles, names and rustdoc; needs cargo-deny
+	@sh scripts/web.sh check && cargo fmt --all --check && cargo clippy --workspace --all-targets --locked -- -D warnings && cargo run --quiet --package xtask && cargo deny --locked check bans licenses && RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 
 fix: ## Format and apply clippy's fixes
-	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all
+	@sh scripts/web.sh fix && cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged && cargo fmt --all

@@ -55,11 +55,17 @@ export interface ServiceSpec {
   TaskTemplate: {
     ContainerSpec: { Image: string; Env?: string[]; Args?: string[]; Labels?: Labels };
     ForceUpdate?: number;
-    Networks?: { Target: string; Aliases?: string[] }[];
+    Networks?: { Target: string }[];
+    Placement?: { Platforms?: Platform[] };
   };
   UpdateConfig?: UpdateConfig;
   RollbackConfig?: UpdateConfig;
   EndpointSpec?: { Ports: { TargetPort: number; PublishedPort: number }[] };
+}
+
+export interface Platform {
+  Architecture: string;
+  OS: string;
 }
 
 export interface UpdateConfig {

@@ -1,0 +1,23 @@
+#!/bin/sh
+# Builds the web UI into web/dist, from where the manager embeds it. usage: web.sh [build|check|fix]
+set -eu
+cd "$(dirname "$0")/../web"
+task=${1:-build}
+
+command -v npm >/dev/null || {
+	echo "web: the UI needs Node 18 or later and npm; \`make setup\` installs them" >&2
+	exit 1
+}
+if ! cmp -s package-lock.json node_modules/.installed; then
+	npm ci --include dev --ignore-scripts --no-audit --no-fund --loglevel error
+	cp package-lock.json node_modules/.installed
+fi
+[ "$task" = build ] || exec npm run --silent "$task"
+
+# A new bundle recompiles the manager, so unchanged sources keep the old one.
+digest=$(find src index.html package-lock.json vite.config.js svelte.config.js -type f | sort | xargs sha256sum | sha256sum)
+if [ ! -e dist/index.html ] || ! grep -qsxF "$digest" node_modules/.built; then
+	rm -f node_modules/.built
+	npm run --silent build
+	echo "$digest" >node_modules/.built
+fi

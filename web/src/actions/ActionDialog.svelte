@@ -1,0 +1,189 @@
+<script lang="ts">
+  import { untrack } from "svelte";
+  import { connection } from "../api/connection.svelte";
+  import { messageOf } from "../api/http";
+  import Command from "../components/Command.svelte";
+  import Prose from "../components/Prose.svelte";
+  import { navigate } from "../lib/router.svelte";
+  import { notify, notifyError } from "../lib/toast.svelte";
+  import { dialog, type Action, type Outcome, type Preview } from "./action.svelte";
+
+  const props: { action: Action } = $props();
+  const action = untrack(() => props.action);
+  const fields = Object.entries(action.fields ?? {});
+
+  let element: HTMLDialogElement | null;
+  let values = $state(Object.fromEntries(fields.map(([name, field]) => [name, field.value ?? ""])));
+  let isApplying = $state(false);
+  let failure = $state("");
+  let outcome = $state.raw<Outcome>();
+
+  const { preview, hint } = $derived.by((): { preview?: Preview; hint?: string } => {
+    const missing = fields.filter(([name, field]) => !field.isOptional && !values[name]);
+    if (missing.length) return { hint: `Fill in: ${missing.map(([, field]) => field.label).join(", ")}.` };
+    try {
+      const preview = action.preview(values);
+      return preview.changes?.length === 0 ? { hint: "Nothing." } : { preview };
+    } catch (error) {
+      return { hint: messageOf(error) };
+    }
+  });
+
+  const shorten = (value: string) => value.replace(/(@sha256:\w{12})\w{52}$/, "$1…") || '""';
+
+  async function apply(event: SubmitEvent) {
+    event.preventDefault();
+    isApplying = true;
+    failure = "";
+    try {
+      const result = await preview!.apply();
+      if (result?.path) navigate(result.path);
+      if (element && (result?.output || result?.Warnings?.length)) return (outcome = result);
+      notify(`${action.title}: applied.`);
+      element?.close();
+    } catch (error) {
+      failure = messageOf(error);
+      if (!element) notifyError(error);
+    } finally {
+      isApplying = false;
+    }
+  }
+</script>
+
+<dialog
+  bind:this={element}
+  {@attach (node) => node.showModal()}
+  aria-labelledby="action-title"
+  oncancel={(event) => isApplying && event.preventDefault()}
+  onclose={() => (dialog.action = undefined)}
+>
+  <form class="column" autocomplete="off" spellcheck="false" autocapitalize="off" onsubmit={apply}>
+    <h2 id="action-title">{action.title}</h2>
+    {#if outcome}
+      <p role="status">{outcome.output?.label ?? "The change is applied, with warnings:"}</p>
+      {#if outcome.output}<Command text={outcome.output.text} />{/if}
+      {#each outcome.Warnings ?? [] as text}<p class="notice warn"><Prose {text} /></p>{/each}
+    {:else}
+      {#if fields.length}
+        <div class="columns">
+          {#each fields as [name, field]}
+            <div class={["field", { wide: field.type === "lines" }]}>
+              <div class="row">
+                <label for="field-{name}">{field.label}</label>
+                {#if field.isOptional && fields.length > 1}<small>optional</small>{/if}
+              </div>
+              {#if field.options}
+                <select id="field-{name}" bind:value={values[name]}
+                  >{#each field.options as option}<option>{option}</option>{/each}</select
+                >
+              {:else if field.type === "lines"}
+                <textarea id="field-{name}" rows={fields.length > 3 ? 2 : 7} placeholder={field.placeholder} bind:value={values[name]}
+                ></textarea>
+              {:else}
+                <input
+                  id="field-{name}"
+                  type={field.type}
+                  min="0"
+                  placeholder={field.placeholder}
+                  defaultValue={field.value ?? ""}
+                  oninput={(event) => (values[name] = event.currentTarget.value.trim())}
+                />
+              {/if}
+            </div>
+          {/each}
+        </div>
+      {/if}
+      <section>
+        <h3>What will change</h3>
+        {#if preview?.changes}
+          <dl class="card">
+            {#each preview.changes as { name, from, to }}
+              <dt>{name}</dt>
+              <dd>
+                {#if from !== undefined}<del class="bad">{shorten(from)}</del>{/if}
+                {#if from !== undefined && to !== undefined}→{/if}
+                {#if to !== undefined}<ins class="good">{shorten(to)}</ins>{/if}
+              </dd>
+            {/each}
+          </dl>
+        {/if}
+        <p class="muted" aria-live="polite">{preview?.effect ?? hint}</p>
+        {#if preview?.warning}<p class="notice warn">{preview.warning}</p>{/if}
+      </section>
+      {#if preview}
+        <section>
+          <h3>The same on the command line</h3>
+          <Command text={preview.command} />
+        </section>
+      {/if}
+    {/if}
+    <div class="buttons row wrap">
+      {#if failure}<p class="notice bad" role="alert"><Prose text={failure} /></p>{/if}
+      <button type="button" class="button" disabled={isApplying} onclick={() => element?.close()}>{outcome ? "Close" : "Cancel"}</button>
+      {#if !outcome}
+        <button class={["button primary", { bad: action.isDestructive }]} disabled={!preview || isApplying || connection.state !== "live"}>
+          {isApplying ? "Applying…" : action.verb}
+        </button>
+      {/if}
+    </div>
+  </form>
+</dialog>
+
+<style>
+  form {
+    --width: 220px;
+    padding: 20px 22px 0;
+  }
+  h2 {
+    font-size: 17px;
+  }
+  h3,
+  label {
+    font-size: 13px;
+    font-weight: 550;
+  }
+  .columns {
+    row-gap: 10px;
+  }
+  section,
+  .field {
+    display: grid;
+    gap: 6px;
+  }
+  .wide {
+    grid-column: 1 / -1;
+  }
+  textarea {
+    resize: vertical;
+  }
+  dl {
+    grid-template-columns: fit-content(45%) minmax(0, 1fr);
+    padding: 10px 12px;
+    border-radius: 8px;
+  }
+  del,
+  ins {
+    padding: 2px 5px;
+    border-radius: 4px;
+    background: var(--tint);
+    color: var(--tone);
+    font: 12.5px var(--mono);
+  }
+  ins,
+  del:not(:last-child) {
+    text-decoration: none;
+  }
+  .buttons {
+    position: sticky;
+    bottom: 0;
+    justify-content: end;
+    margin: 0 -22px;
+    padding: 14px 22px;
+    border-top: 1px solid var(--line);
+    background: var(--surface);
+  }
+  [role="alert"] {
+    width: 100%;
+    white-space: pre-line;
+  }
+</style>

@@ -1,0 +1,57 @@
+// Every write is an action: the dialog asks for its fields, previews the result, and applies it after a confirmation.
+
+import { notifyError } from "../lib/toast.svelte";
+
+export interface Action {
+  title: string;
+  /** The text of the button that confirms. */
+  verb: string;
+  isDestructive?: boolean;
+  fields?: Record<string, Field>;
+  /** Runs once all required fields have a value. It changes nothing, and throws if the input is invalid. */
+  preview(values: Record<string, string>): Preview;
+}
+
+export interface Field {
+  label: string;
+  type?: "number" | "lines";
+  options?: string[];
+  value?: string;
+  placeholder?: string;
+  isOptional?: boolean;
+}
+
+export interface Change {
+  name: string;
+  from?: string;
+  to?: string;
+}
+
+export interface Preview {
+  /** An empty list disables the confirmation. */
+  changes?: Change[];
+  effect: string;
+  warning?: string;
+  /** The command line with the same result. */
+  command: string;
+  apply(): Promise<Outcome | undefined>;
+}
+
+/** The dialog stays open for warnings and for a text to copy. */
+export interface Outcome {
+  Warnings?: string[] | null;
+  output?: { label: string; text: string };
+  /** The page to show next. */
+  path?: string;
+}
+
+class Dialog {
+  action = $state.raw<Action>();
+}
+
+export const dialog = new Dialog();
+
+export function openAction(action: Action | Promise<Action>) {
+  // A slow response must not replace the dialog that the user is about to confirm.
+  Promise.resolve(action).then((loaded) => (dialog.action ??= loaded), notifyError);
+}

@@ -1,0 +1,97 @@
+// The steps that the actions on different kinds of objects share.
+
+import { join } from "shlex";
+import { connection } from "../api/connection.svelte";
+import { messageOf, request, withParams, type Params } from "../api/http";
+import { STACK_LABEL, type Labels, type Versioned } from "../api/objects";
+import type { Change, Field, Outcome } from "./action.svelte";
+
+/** Quotes each argument for a shell, because a deployer chooses the values that an admin copies. */
+export const command = (words: string, ...args: (string | string[])[]) => `swarm ${words} ${join(args.flat())}`;
+export const flags = (flag: string, ...values: string[]) => values.filter(Boolean).flatMap((value) => [flag, value]);
+export const lines = (text: string) => text.split("\n").filter((line) => line.trim());
+export const pairs = (labels: Labels = {}) => Object.entries(labels).map(([name, value]) => `${name}=${value}`);
+
+/** A rolling update raises the version without a change of the spec. */
+const ATTEMPTS_MAX = 5;
+
+/** Stores an edited spec, unless another client has changed the one that the user saw. */
+export async function updateSpec<Spec>(kind: string, seen: Versioned<Spec>, edit: (spec: Spec) => unknown, params: Params = {}) {
+  for (let attempt = 1; ; attempt++) {
+    const { Spec, PreviousSpec, Version } = await request<Versioned<Spec>>("GET", `/${kind}s/${seen.ID}`);
+    if (JSON.stringify([Spec, PreviousSpec]) !== JSON.stringify([seen.Spec, seen.PreviousSpec])) {
+      throw new Error(`The ${kind} has changed since this dialog opened, so nothing was applied. Open the dialog again.`);
+    }
+    edit(Spec);
+    try {
+      return await request<Outcome | undefined>(
+        "POST",
+        withParams(`/${kind}s/${seen.ID}/update`, { ...params, version: Version.Index }),
+        Spec,
+      );
+    } catch (error) {
+      // The Engine API marks a version conflict only by this text.
+      if (attempt === ATTEMPTS_MAX || !messageOf(error).includes("update out of sequence")) throw error;
+    }
+  }
+}
+
+function differences(before: Map<string, string>, after: Map<string, string>): Change[] {
+  const names = [...new Set([...before.keys(), ...after.keys()])];
+  return names.map((name) => ({ name, from: before.get(name), to: after.get(name) })).filter(({ from, to }) => from !== to);
+}
+
+/** Splits `NAME=VALUE`. */
+export function splitPair(pair: string): [string, string] {
+  const [name, ...value] = pair.split("=");
+  return [name, value.join("=")];
+}
+
+/** Lists the fields in which two specs differ. */
+export function diffSpecs(before: object, after: object): Change[] {
+  const flatten = (value: unknown, path: string): [string, string][] => {
+    if (typeof value !== "object") return [[path.replace(/^\.(TaskTemplate\.(ContainerSpec\.)?|Mode\.Replicated\.)?/, ""), `${value}`]];
+    const entries = Array.isArray(value) && path.endsWith(".Env") ? value.map(splitPair) : Object.entries(value ?? {});
+    return entries.flatMap(([key, child]) => flatten(child, `${path}.${key}`));
+  };
+  return differences(new Map(flatten(before, "")), new Map(flatten(after, "")));
+}
+
+/** Edits `NAME=VALUE` pairs as lines. A pair that is no such line is not shown, and stays as it is. */
+export function pairEditor(stored: string[], noun: "env" | "label") {
+  const editable = stored.filter((pair) => /^[^\s=]+=.*$/.test(pair));
+  const hidden = stored.length - editable.length;
+  const label = `One NAME=VALUE per line${hidden ? `. ${hidden} with several lines or without a value are not shown, and stay` : ""}`;
+  const field: Field = { label, type: "lines", value: editable.join("\n"), isOptional: true };
+  const read = (text: string) => {
+    const changes = differences(new Map(editable.map(splitPair)), new Map(parsePairs(text).map(splitPair)));
+    const added = changes.filter(({ to }) => to !== undefined).map(({ name, to }) => `${name}=${to}`);
+    const removed = changes.filter(({ to }) => to === undefined).map(({ name }) => name);
+    const kept = stored.filter((pair) => !changes.some(({ name }) => name === splitPair(pair)[0]));
+    return { changes, pairs: [...kept, ...added], flags: [...flags(`--${noun}-add`, ...added), ...flags(`--${noun}-rm`, ...removed)] };
+  };
+  return { field, read };
+}
+
+export function parsePairs(text: string): string[] {
+  const invalid = lines(text).find((line) => !/^[^\s=]+=/.test(line));
+  if (invalid) throw new Error(`“${invalid}” is not NAME=VALUE.`);
+  return lines(text);
+}
+
+export function parseCount(text: string): number {
+  if (!/^\d{1,9}$/.test(text)) throw new Error("The number of replicas must be a whole number.");
+  return Number(text);
+}
+
+/** Only an admin of the cluster may create an object outside of a stack. */
+export function stackField(value = ""): Field {
+  const { Cluster, Role, Stacks } = connection.session!.Rights;
+  return Cluster ? { label: "Stack", value, isOptional: Role === "admin" } : { label: "Stack", value: value || Stacks[0], options: Stacks };
+}
+
+/** Names and labels an object as `stack deploy` does. */
+export function inStack(stack: string, name: string): { Name: string; Labels: Labels } {
+  if (!stack) return { Name: name, Labels: {} };
+  return { Name: name.startsWith(`${stack}_`) ? name : `${stack}_${name}`, Labels: { [STACK_LABEL]: stack } };
+}

@@ -1,0 +1,202 @@
+import { split } from "shlex";
+import { fetchSummary } from "../api/connection.svelte";
+import { hasStatus, messageOf, request } from "../api/http";
+import type { Platform, ServiceSpec, UpdateConfig, Versioned } from "../api/objects";
+import type { ServiceRow } from "../api/summaries";
+import { count } from "../lib/format";
+import { pathTo } from "../lib/router.svelte";
+import type { Action, Outcome } from "./action.svelte";
+import { command, diffSpecs, flags, inStack, pairEditor, pairs, parseCount, parsePairs, stackField, updateSpec } from "./edit";
+
+const inspect = (row: ServiceRow) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
+
+function describeRollout({ Desired, Mode }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
+  if (Mode.endsWith("job")) return { effect: "The job runs again." };
+  if (!Desired) return { effect: "The service has no task to replace." };
+  const isAtOnce = !Parallelism || Parallelism >= Desired;
+  const pace = Desired === 1 ? "" : isAtOnce ? " at once" : `, ${Parallelism} at a time`;
+  const order = Order === "start-first" ? "A new task starts before the old one stops." : "An old task stops before the new one starts.";
+  const warning = isAtOnce && Order !== "start-first" ? "The service is unavailable until a new task runs." : undefined;
+  return { effect: `This replaces ${count(Desired, "task")}${pace}. ${order}`, warning };
+}
+
+export async function scale(row: ServiceRow): Promise<Action> {
+  const service = await inspect(row);
+  const from = service.Spec.Mode.Replicated!.Replicas;
+  return {
+    title: `Scale ${row.Name}`,
+    verb: "Scale",
+    fields: { replicas: { label: "Replicas", type: "number", value: `${from}` } },
+    preview({ replicas }) {
+      const to = parseCount(replicas);
+      return {
+        changes: to === from ? [] : [{ name: "Replicas", from: `${from}`, to: `${to}` }],
+        effect: `This ${to > from ? "starts" : "stops"} ${count(Math.abs(to - from), "task")}.`,
+        warning: to ? undefined : "The service is unavailable until it is scaled up again.",
+        command: command("service scale", `${row.Name}=${to}`),
+        apply: () => updateSpec("service", service, (spec) => (spec.Mode.Replicated = { Replicas: to })),
+      };
+    },
+  };
+}
+
+export async function restart(row: ServiceRow): Promise<Action> {
+  const service = await inspect(row);
+  return {
+    title: `Restart ${row.Name}`,
+    verb: "Restart",
+    preview: () => ({
+      ...describeRollout(row, service.Spec.UpdateConfig),
+      command: command("service update --force", row.Name),
+      apply: () => updateSpec("service", service, ({ TaskTemplate }) => (TaskTemplate.ForceUpdate = (TaskTemplate.ForceUpdate ?? 0) + 1)),
+    }),
+  };
+}
+
+/** Pins a tag to its digest and its platforms, as the command line does, so that all nodes run the same image. */
+async function resolveImage(image: string) {
+  const warnings: string[] = [];
+  let pinned = /[:@][^/]*$/.test(image) ? image : `${image}:latest`;
+  let platforms: Platform[] = [];
+  try {
+    type Distribution = { Descriptor: { digest: string }; Platforms: { architecture: string; os: string }[] | null };
+    const found = await request<Distribution>("GET", `/distribution/${encodeURIComponent(pinned)}/json`);
+    if (!image.includes("@")) pinned += `@${found.Descriptor.digest}`;
+    // Nodes report the variants of `arm` under other names.
+    const runnable = (found.Platforms ?? []).filter(({ os }) => os !== "unknown");
+    platforms = runnable.map(({ architecture, os }) => ({ Architecture: architecture === "arm" ? "" : architecture, OS: os }));
+  } catch (error) {
+    if (hasStatus(error, 0, 400)) throw error;
+    if (!image.includes("@"))
+      warnings.push(`The digest of ${pinned} is unknown, so each node resolves the tag itself: ${messageOf(error)}`);
+  }
+  const pin = ({ TaskTemplate }: ServiceSpec) => {
+    TaskTemplate.ContainerSpec.Image = pinned;
+    if (platforms.length) (TaskTemplate.Placement ??= {}).Platforms = platforms;
+  };
+  return { pin, warnings };
+}
+
+export async function changeImage(row: ServiceRow): Promise<Action> {
+  const service = await inspect(row);
+  const [from] = service.Spec.TaskTemplate.ContainerSpec.Image.split("@");
+  return {
+    title: `Change the image of ${row.Name}`,
+    verb: "Update",
+    fields: { image: { label: "Image", value: from } },
+    preview: ({ image }) => ({
+      changes: image === from ? [] : [{ name: "Image", from, to: image }],
+      ...describeRollout(row, service.Spec.UpdateConfig),
+      command: command("service update --image", image, row.Name),
+      async apply() {
+        const { pin, warnings } = await resolveImage(image);
+        return { Warnings: warnings.concat((await updateSpec("service", service, pin))?.Warnings ?? []) };
+      },
+    }),
+  };
+}
+
+export async function changeEnvironment(row: ServiceRow): Promise<Action> {
+  const service = await inspect(row);
+  const editor = pairEditor(service.Spec.TaskTemplate.ContainerSpec.Env ?? [], "env");
+  return {
+    title: `Change the environment of ${row.Name}`,
+    verb: "Update",
+    fields: { env: editor.field },
+    preview({ env }) {
+      const edit = editor.read(env);
+      return {
+        changes: edit.changes,
+        ...describeRollout(row, service.Spec.UpdateConfig),
+        command: command("service update", edit.flags, row.Name),
+        apply: () => updateSpec("service", service, (spec) => (spec.TaskTemplate.ContainerSpec.Env = edit.pairs)),
+      };
+    },
+  };
+}
+
+export async function rollBack(id: string): Promise<Action> {
+  const row = await fetchSummary("service", { service: id });
+  const service = await inspect(row);
+  const previous = service.PreviousSpec;
+  if (!previous) throw new Error(`${row.Name} has no previous version.`);
+  const keepsTasks = !diffSpecs(service.Spec.TaskTemplate, previous.TaskTemplate).length;
+  return {
+    title: `Roll back ${row.Name}`,
+    verb: "Roll back",
+    preview: () => ({
+      changes: diffSpecs(service.Spec, previous),
+      ...(keepsTasks ? { effect: "Both versions run the same containers." } : describeRollout(row, previous.RollbackConfig)),
+      command: command("service rollback", row.Name),
+      apply: () => updateSpec("service", service, () => {}, { rollback: "previous" }),
+    }),
+  };
+}
+
+export function removeService(row: ServiceRow): Action {
+  return {
+    title: `Remove ${row.Name}`,
+    verb: "Remove",
+    isDestructive: true,
+    preview: () => ({
+      changes: [{ name: "Service", from: row.Name }],
+      effect: `This removes ${count(row.Desired, "task")} with their logs and anonymous volumes. Named volumes stay.`,
+      warning: "A removed service cannot be rolled back.",
+      command: command("service rm", row.Name),
+      apply: () => request("DELETE", `/services/${row.ID}`).then(() => ({ path: pathTo("services") })),
+    }),
+  };
+}
+
+export function createService(stack = ""): Action {
+  return {
+    title: "New service",
+    verb: "Deploy",
+    fields: {
+      name: { label: "Name", placeholder: "web" },
+      stack: stackField(stack),
+      image: { label: "Image", placeholder: "nginx:1.29" },
+      replicas: { label: "Replicas", type: "number", value: "1" },
+      route: { label: "HTTPS route", placeholder: "shop.example.com:8080", isOptional: true },
+      port: { label: "Published port", placeholder: "8080:80", isOptional: true },
+      network: { label: "Network", isOptional: true },
+      args: { label: "Command", isOptional: true },
+      env: { label: "Environment", type: "lines", placeholder: "NAME=VALUE", isOptional: true },
+    },
+    preview: previewService,
+  };
+}
+
+function previewService({ name, stack, image, replicas, route, port, network, args, env }: Record<string, string>) {
+  if (port && !/^\d{1,5}:\d{1,5}$/.test(port)) throw new Error("Write the port as PUBLISHED:TARGET, for example 8080:80.");
+  const [PublishedPort, TargetPort] = port.split(":").map(Number);
+  const { Name, Labels } = inStack(stack, name);
+  const container = { Image: image, Args: split(args), Env: parsePairs(env), Labels };
+  const spec: ServiceSpec = {
+    Name,
+    Labels: route ? { ...Labels, "swarm.route": route } : Labels,
+    Mode: { Replicated: { Replicas: parseCount(replicas) } },
+    TaskTemplate: { ContainerSpec: container, Networks: network ? [{ Target: network }] : [] },
+    EndpointSpec: { Ports: port ? [{ PublishedPort, TargetPort }] : [] },
+  };
+  const options = [
+    ["--name", Name, "--replicas", replicas],
+    flags("--label", ...pairs(Labels)),
+    flags("--container-label", ...pairs(Labels)),
+    flags("--route", route),
+    flags("--publish", port),
+    flags("--network", network),
+    flags("--env", ...container.Env),
+  ];
+  return {
+    changes: [{ name: "Service", to: Name }],
+    effect: `This starts ${count(Number(replicas), "task")}.`,
+    command: command("service create", ...options, image, container.Args),
+    async apply() {
+      const { pin, warnings } = await resolveImage(image);
+      pin(spec);
+      const created = await request<Outcome>("POST", "/services/create", spec);
+      return { Warnings: warnings.concat(created.Warnings ?? []), path: pathTo("services", Name) };
+    },
+  };
+}

@@ -1,0 +1,78 @@
+import { connection } from "../api/connection.svelte";
+import { request } from "../api/http";
+import type { Rights, Role, User } from "../api/objects";
+import type { Action, Field } from "./action.svelte";
+import { command, flags } from "./edit";
+
+const ROLES: Record<Role, string> = {
+  viewer: "A viewer sees objects, without environment values, configs and logs.",
+  operator: "An operator reads logs, opens terminals, scales and restarts.",
+  deployer: "A deployer changes services, secrets, configs and networks, within the grants of their stack.",
+  admin: "An admin deploys, manages users and reads the audit log.",
+};
+
+function rightsFields(): Record<string, Field> {
+  return {
+    role: { label: "Role", value: "viewer", options: Object.keys(ROLES) },
+    stacks: { label: "Stacks", placeholder: connection.session?.Rights.Cluster ? "shop, blog, or * for the whole cluster" : "shop, blog" },
+  };
+}
+
+export function createUser(): Action {
+  return {
+    title: "New user",
+    verb: "Create",
+    fields: { name: { label: "Name" }, ...rightsFields() },
+    preview({ name, role, stacks }) {
+      const Cluster = stacks === "*";
+      const rights: Rights = { Role: role as Role, Cluster, Stacks: Cluster ? [] : stacks.split(/[\s,]+/).filter(Boolean), Allow: [] };
+      const warnings = [
+        Cluster && role === "admin" && "An admin of the whole cluster equals root on every host.",
+        !Cluster &&
+          ["deployer", "admin"].includes(role) &&
+          "These stacks become restricted. Their routes and their access to the hosts then need grants, also for running services.",
+      ];
+      return {
+        changes: [{ name: "User", to: name }],
+        effect: ROLES[rights.Role],
+        warning: warnings.filter(Boolean).join(" "),
+        command: command("user create", name, "--role", role, Cluster ? "--cluster" : flags("--stack", ...rights.Stacks), "--token"),
+        async apply() {
+          const body = { Name: name, Rights: rights, Credential: { Kind: "token" } };
+          const { Token, Warnings } = await request<{ Token: string; Warnings: string[] }>("POST", "/swarm/users/create", body);
+          return { Warnings, output: { label: "This token for the API is valid for 90 days, and is shown only once:", text: Token } };
+        },
+      };
+    },
+  };
+}
+
+export function createLoginLink({ Name }: User): Action {
+  return {
+    title: `Login link for ${Name}`,
+    verb: "Create the link",
+    preview: () => ({
+      effect: `The link logs one browser in as ${Name}.`,
+      command: command("ui --user", Name),
+      async apply() {
+        const { URLs } = await request<{ URLs: string[] }>("POST", "/swarm/login-links", { User: Name });
+        return { output: { label: "This link works once, within five minutes:", text: URLs[0] } };
+      },
+    }),
+  };
+}
+
+export function removeUser({ ID, Name }: User): Action {
+  return {
+    title: `Remove ${Name}`,
+    verb: "Remove",
+    isDestructive: true,
+    preview: () => ({
+      changes: [{ name: "User", from: Name }],
+      effect: "The credentials, sessions and open terminals of this user end at once. Services stay.",
+      warning: Name === connection.session?.User ? "This is your own user." : "",
+      command: command("user rm", Name),
+      apply: () => request("DELETE", `/swarm/users/${ID}`),
+    }),
+  };
+}

@@ -1,0 +1,9 @@
+<script lang="ts">
+  import type { Usage } from "../api/summaries";
+  import { bytes, cpuPercent } from "../lib/format";
+
+  let { usage }: { usage: Usage } = $props();
+</script>
+
+<td class="nowrap" data-label="CPU">{usage ? cpuPercent(usage.CPU) : ""}</td>
+<td class="nowrap" data-label="Memory">{usage ? bytes(usage.Memory) : ""}</td>

@@ -1,0 +1,43 @@
+<script lang="ts">
+  import Trash from "@lucide/svelte/icons/trash-2";
+  import { openAction } from "../actions/action.svelte";
+  import { createLoginLink, createUser, removeUser } from "../actions/users";
+  import { can, live } from "../api/connection.svelte";
+  import Heading from "../components/Heading.svelte";
+  import Table, { tableParams } from "../components/Table.svelte";
+  import Time from "../components/Time.svelte";
+  import { capitalize } from "../lib/format";
+  import { pathTo } from "../lib/router.svelte";
+
+  const source = live("users", tableParams);
+  const columns = { User: "name", Role: "role", Scope: "", Credentials: "", Actions: "" };
+</script>
+
+<Heading title="Users"
+  >{#if can("users")}<button class="button primary" onclick={() => openAction(createUser())}>New user</button>{/if}</Heading
+>
+<Table {source} {columns} noun="users" hint="A user reaches the cluster with a role, from a browser or with the docker CLI.">
+  {#snippet row(user)}
+    <tr>
+      <td><strong>{user.Name}</strong></td>
+      <td
+        >{capitalize(user.Rights.Role)}{#if user.Rights.Allow.length}<small>also {user.Rights.Allow.join(", ")}</small>{/if}</td
+      >
+      <td
+        >{#if user.Rights.Cluster}Whole cluster{:else}{#each user.Rights.Stacks as stack}<a class="tag" href={pathTo("stacks", stack)}
+              >{stack}</a
+            >{/each}{/if}</td
+      >
+      <td
+        >{#each user.Credentials as { Kind, ExpiresAt }}<p>
+            {capitalize(Kind)} <span class="muted">expires</span>
+            <Time time={ExpiresAt} />
+          </p>{/each}</td
+      >
+      <td class="actions">
+        <button class="button" onclick={() => openAction(createLoginLink(user))}>Login link</button>
+        <button class="icon" title="Remove {user.Name}" onclick={() => openAction(removeUser(user))}><Trash /></button>
+      </td>
+    </tr>
+  {/snippet}
+</Table>

@@ -1,0 +1,67 @@
+<!-- @component What is wrong now, each with its cause and the next step. It is empty while all is well. -->
+<script lang="ts" module>
+  import { pathOf, pathTo, route } from "../lib/router.svelte";
+
+  const LIMIT = 6;
+
+  export const problemParams = () => ({ limit: LIMIT, offset: route.param("problem") });
+</script>
+
+<script lang="ts">
+  import CircleAlert from "@lucide/svelte/icons/circle-alert";
+  import TriangleAlert from "@lucide/svelte/icons/triangle-alert";
+  import { openAction } from "../actions/action.svelte";
+  import { can } from "../api/connection.svelte";
+  import type { Page, Problem } from "../api/summaries";
+  import Pager from "../components/Pager.svelte";
+  import Prose from "../components/Prose.svelte";
+  import { count } from "../lib/format";
+
+  let { problems }: { problems: Page<Problem> | undefined } = $props();
+  const rollBack = (id: string) => openAction(import("../actions/services").then((actions) => actions.rollBack(id)));
+</script>
+
+{#if problems?.Total}
+  <section class="card" aria-label="Problems">
+    <header>
+      <h2>{count(problems.Total, "problem")}</h2>
+      <Pager total={problems.Total} limit={LIMIT} param="problem" />
+    </header>
+    <ul class="divided">
+      {#each problems.Rows as { Severity, Title, Cause, Advice, Object: object, TaskID, SuggestsRollback }}
+        <li>
+          <span class="symbol {Severity === 'error' ? 'bad' : 'warn'}" role="img" aria-label={Severity}>
+            {#if Severity === "error"}<CircleAlert />{:else}<TriangleAlert />{/if}
+          </span>
+          <div class="text">
+            <h3>{Title}</h3>
+            <p><Prose text={Cause} /></p>
+            {#if Advice}<small><Prose text={Advice} /></small>{/if}
+          </div>
+          <div class="row wrap">
+            {#if TaskID && can("logs")}<a class="button" href={pathTo("tasks", TaskID, "logs")}>Show log</a>{/if}
+            {#if object && SuggestsRollback && can("deploy")}<button class="button" onclick={() => rollBack(object.ID)}>Roll back</button
+              >{/if}
+            {#if object && pathOf(object) !== route.url.pathname}<a class="button" href={pathOf(object)}>Open {object.Kind}</a>{/if}
+          </div>
+        </li>
+      {/each}
+    </ul>
+  </section>
+{/if}
+
+<style>
+  .divided > li {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: start;
+    justify-content: end;
+    gap: 10px 14px;
+    padding-block: 14px;
+  }
+  .text {
+    display: grid;
+    flex: 1 1 220px;
+    gap: 2px;
+  }
+</style>

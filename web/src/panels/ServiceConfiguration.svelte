@@ -1,0 +1,48 @@
+<script lang="ts">
+  import { join } from "shlex";
+  import { pairs } from "../actions/edit";
+  import type { ServiceDetail } from "../api/summaries";
+  import Time from "../components/Time.svelte";
+  import { bytes, cores } from "../lib/format";
+
+  let { service }: { service: ServiceDetail } = $props();
+  const amounts = ({ CPU, Memory }: ServiceDetail["Limits"]) => [CPU && cores(CPU), Memory && bytes(Memory)].filter(Boolean).join(", ");
+</script>
+
+{#snippet lines(name: string, values: string[])}
+  <dt>{name}</dt>
+  <dd>
+    {#each values.filter(Boolean) as value}<pre>{value}</pre>{/each}
+  </dd>
+{/snippet}
+
+<div class="columns">
+  <section class="card">
+    <header><h2>Container</h2></header>
+    <dl class="padded">
+      {@render lines("Image", [service.Image])}
+      {@render lines("Command", [join(service.Command)])}
+      {@render lines("Environment", service.Env)}
+      {@render lines(
+        "Mounts",
+        service.Mounts.map((mount) => `${mount.Source || mount.Type} → ${mount.Target}${mount.ReadOnly ? " (read-only)" : ""}`),
+      )}
+      <dt>Reservations</dt>
+      <dd>{amounts(service.Reservations)}</dd>
+      <dt>Limits</dt>
+      <dd>{amounts(service.Limits)}</dd>
+    </dl>
+  </section>
+  <section class="card">
+    <header><h2>Service</h2></header>
+    <dl class="padded">
+      {@render lines("ID", [service.ID])}
+      <dt>Mode</dt>
+      <dd>{service.Mode}</dd>
+      {@render lines("Constraints", service.Constraints)}
+      {@render lines("Labels", pairs(service.Labels))}
+      <dt>Updated</dt>
+      <dd><Time time={service.UpdatedAt} /> {service.UpdatedBy && `by ${service.UpdatedBy}`}<small>{service.Update?.Message}</small></dd>
+    </dl>
+  </section>
+</div>
