@@ -106,6 +106,7 @@ impl SessionRunner {
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
+            usage_source: None,
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots, epoch_guard: Some(epoch_guard) }),
             managers: self.managers,

@@ -63,6 +63,10 @@ pub enum Effect {
     ListImages {
         request_id: u64,
     },
+    /// Samples the usage and sends the result.
+    ReportUsage {
+        volumes_revision: Option<u64>,
+    },
     /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
@@ -205,6 +209,7 @@ impl SessionMachine {
             FromManager::OpenStream(call) => vec![Effect::OpenStream(call)],
             FromManager::ListImages { request_id } => vec![Effect::ListImages { request_id }],
             FromManager::FindImage { request_id, query } => vec![Effect::FindImage { request_id, query }],
+            FromManager::ReportUsage { volumes_revision } => vec![Effect::ReportUsage { volumes_revision }],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {
                 vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]

@@ -16,5 +16,5 @@ mod tasks;
 
 pub use dial::{Dialer, EpochGuard, SessionStream, TlsDialer};
 pub(crate) use hints::HintListener;
-pub use run::{ImageServer, NetworkInspector, Session, SessionState};
+pub use run::{ImageServer, NetworkInspector, Session, SessionState, UsageSource};
 pub use tasks::TaskWorker;

@@ -18,6 +18,7 @@ use swarm_protocol::{
     DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
+    usage::{UsageReport, VolumeList},
 };
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
@@ -71,6 +72,14 @@ pub trait ImageServer: Send + Sync + 'static {
     fn send(&self, call: StreamCall, request: ImageRequest) -> BoxFuture<'static, ()>;
 }
 
+/// Measures this host and its tasks.
+pub trait UsageSource: Send + Sync + 'static {
+    /// Returns `None` while an earlier sample is in progress.
+    fn sample(&self) -> BoxFuture<'_, Option<UsageReport>>;
+    /// Returns the newest list, or `None` before the first one.
+    fn volumes(&self) -> Option<Arc<VolumeList>>;
+}
+
 /// Maintains a session with one of the managers.
 pub struct Session<T> {
     pub node_id: NodeId,
@@ -88,6 +97,7 @@ pub struct Session<T> {
     pub stream_calls_tx: Option<mpsc::Sender<StreamCall>>,
     /// `None` without an engine.
     pub image_server: Option<Arc<dyn ImageServer>>,
+    pub usage_source: Option<Arc<dyn UsageSource>>,
     pub dialer: Arc<dyn Dialer>,
     pub managers: watch::Receiver<Vec<RemoteManager>>,
     /// Used until the first [`NodeConfig`] arrives.
@@ -438,6 +448,12 @@ impl<T: TaskWorker> Session<T> {
                 }
                 Ok(None)
             }
+            Effect::ReportUsage { volumes_revision } => {
+                if let Some(source) = self.usage_source.clone() {
+                    tokio::spawn(report_usage(source, volumes_revision, outgoing.downgrade()));
+                }
+                Ok(None)
+            }
             Effect::Diagnose { request_id, request } => {
                 if let Some(network_inspector) = self.network_inspector.clone() {
                     // A diagnosis is slow and must not block the session.
@@ -453,6 +469,15 @@ impl<T: TaskWorker> Session<T> {
             Effect::Accepted(_) | Effect::ManagerClock(_) | Effect::HeartbeatPeriod(_) | Effect::End(_) => Ok(None),
         }
     }
+}
+
+/// The sender is weak, so that a slow sample does not keep the stream of an ended session open.
+async fn report_usage(source: Arc<dyn UsageSource>, volumes_revision: Option<u64>, outgoing: mpsc::WeakSender<Bytes>) {
+    let Some((mut report, outgoing)) = source.sample().await.zip(outgoing.upgrade()) else { return };
+    report.enforce_limits();
+    let volumes = source.volumes().filter(|list| Some(list.revision) != volumes_revision);
+    // The response is not needed after the session has ended.
+    drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes }).await);
 }
 
 /// Waits for a hint other than `current`. Cancel-safe.

@@ -101,6 +101,7 @@ impl Fixture {
             tasks: tasks.clone(),
             log_subscriptions_tx: None,
             stream_calls_tx: None,
+            usage_source: None,
             image_server: None,
             dialer: Arc::new(TlsDialer {
                 epoch_guard: None,

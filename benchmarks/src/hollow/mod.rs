@@ -181,6 +181,7 @@ impl Node {
             tasks,
             log_subscriptions_tx: None,
             stream_calls_tx: None,
+            usage_source: None,
             image_server: None,
             dialer,
             managers: managers_seen,

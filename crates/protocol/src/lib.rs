@@ -26,6 +26,7 @@ pub mod proxy;
 pub mod raft;
 pub mod restriction;
 pub mod session;
+pub mod usage;
 
 pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
 pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};

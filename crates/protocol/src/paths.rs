@@ -60,6 +60,8 @@ pub const DISPATCH_LOGS: &str = "/dispatch/logs";
 pub const DISPATCH_STREAM: &str = "/dispatch/stream";
 /// `ImageSearchRequest` → `ImageSearch`, from the receiver's sessions.
 pub const DISPATCH_FIND_IMAGE: &str = "/dispatch/find-image";
+/// `UsageRequest` → `Vec<NodeReport>`.
+pub const DISPATCH_USAGE: &str = "/dispatch/usage";
 /// `AccessRecord` → `()`.
 pub const ACCESS_RECORD: &str = "/access-record";
 /// The common prefix of all Raft paths.

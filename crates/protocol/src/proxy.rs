@@ -133,6 +133,7 @@ pub enum ToProxy {
         delta: ProxyDelta,
     },
     Metrics,
+    RequestCounts,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -144,4 +145,16 @@ pub enum FromProxy {
     Applied { seq: u64, problems: Vec<String> },
     /// An OpenMetrics text.
     Metrics(String),
+    /// Omits the routes without requests.
+    RequestCounts(Vec<RequestCount>),
+}
+
+/// The requests since the proxy first served a route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestCount {
+    pub route: String,
+    pub service: ServiceId,
+    pub requests: u64,
+    /// Responses with a status from 500 to 599.
+    pub errors: u64,
 }

@@ -84,6 +84,8 @@ pub enum FromAgent {
     ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
     /// The response to [`FromManager::ListImages`].
     ImageList { request_id: u64, images: crate::images::ImageList },
+    /// The response to [`FromManager::ReportUsage`]. It omits the volumes if the manager has their revision.
+    Usage { report: Box<crate::usage::UsageReport>, volumes: Option<Arc<crate::usage::VolumeList>> },
     /// The agent closes the session on purpose. The reason appears in the log and in the node's status.
     Goodbye { reason: String },
 }
@@ -160,6 +162,10 @@ pub enum FromManager {
     },
     ListImages {
         request_id: u64,
+    },
+    /// Requests one [`FromAgent::Usage`]. An agent that does not know this message skips it.
+    ReportUsage {
+        volumes_revision: Option<u64>,
     },
     Close(CloseReason),
 }

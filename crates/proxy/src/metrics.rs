@@ -1,7 +1,7 @@
 //! Counts the requests of a route.
 
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::RangeBounds, time::Duration};
 use swarm_metrics::{Exposition, Histogram, LabelSet, duration_histogram};
 
 pub(crate) struct RouteMetrics {
@@ -15,6 +15,10 @@ impl RouteMetrics {
     pub(crate) fn new(route: &str, service: &str) -> Self {
         let durations = duration_histogram(Duration::from_millis(2));
         Self { route: route.into(), service: service.into(), requests_by_status: Mutex::default(), durations }
+    }
+
+    pub(crate) fn count_requests(&self, statuses: impl RangeBounds<u16>) -> u64 {
+        self.requests_by_status.lock().range(statuses).map(|(_, count)| count).sum()
     }
 
     pub(crate) fn record(&self, status: u16, duration: Duration) {

@@ -112,6 +112,10 @@ impl Proxy {
         snapshot.routes.problems.iter().chain(&snapshot.certificates.problems).cloned().chain(refusals).collect()
     }
 
+    pub(crate) fn count_requests(&self) -> Vec<swarm_protocol::proxy::RequestCount> {
+        self.snapshot.load().routes.count_requests()
+    }
+
     pub(crate) fn encode_metrics(&self) -> String {
         let mut exposition = Exposition::default();
         metrics::add_routes(&mut exposition, self.snapshot.load().routes.metrics().chain([&self.unrouted]));

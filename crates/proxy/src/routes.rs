@@ -2,6 +2,7 @@
 
 use crate::{metrics::RouteMetrics, middleware::Chain};
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_protocol::proxy::RequestCount;
 use swarm_routing::{RequestHead, Route, RouteTable};
 
 /// Lives while its route is unchanged.
@@ -49,6 +50,16 @@ impl ServedRoutes {
 
     pub(crate) fn find(&self, head: &RequestHead<'_>) -> Option<&Arc<ServedRoute>> {
         self.table.find(head)
+    }
+
+    pub(crate) fn count_requests(&self) -> Vec<RequestCount> {
+        let counts = self.by_name.values().map(|served| RequestCount {
+            route: served.route.name.clone(),
+            service: served.route.service,
+            errors: served.metrics.count_requests(500..600),
+            requests: served.metrics.count_requests(..),
+        });
+        counts.filter(|count| count.requests > 0).collect()
     }
 
     pub(crate) fn metrics(&self) -> impl Iterator<Item = &RouteMetrics> {

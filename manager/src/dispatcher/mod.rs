@@ -19,6 +19,7 @@ mod responses;
 mod restrictions;
 mod session;
 mod shared;
+mod usage_reports;
 
 pub(crate) use image_search::collect_sources;
 pub use leader::Timing;
@@ -45,6 +46,7 @@ use swarm_protocol::{
     LeaderMessage, LeaderResponse, LogSubscription,
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCall},
+    usage::{NodeReport, UsageRequest},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 use tokio::{
@@ -214,6 +216,25 @@ impl Dispatcher {
     /// Finds the image on the nodes with sessions on this manager. Omits nodes that do not respond in time.
     pub async fn find_image(&self, request: &ImageSearchRequest) -> ImageSearch {
         image_search::search_sessions(&self.shared, request).await
+    }
+
+    /// Requests a usage report from each node with a session on this manager.
+    pub(crate) fn request_usage(&self) {
+        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
+            // A full queue means a slow agent, which then misses one sample.
+            let _ = session.calls_tx.try_send(Box::new(session.usage.request()));
+        }
+    }
+
+    pub(crate) fn usage_reports(&self, request: &UsageRequest) -> Vec<NodeReport> {
+        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        usage_reports::collect_reports(sessions.iter().map(|(node, session)| (*node, &session.usage)), request)
+    }
+
+    pub(crate) fn clear_usage(&self) {
+        for session in self.shared.sessions.lock().expect("the lock is not poisoned").values_mut() {
+            session.usage = usage_reports::SessionUsage::default();
+        }
     }
 
     /// Reports that a node left the swarm. If that fails, the leader notices the missing session.

@@ -4,13 +4,17 @@ use super::{
     LeaderLink, Timing, leader,
     networks::{draining, journal},
     responses::PendingRequests,
+    usage_reports::SessionUsage,
 };
 use crate::{loops::Loops, quota::Quota, store::Store};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},
 };
-use swarm_protocol::{CloseReason, ClosedSession, FromManager};
+use swarm_protocol::{
+    CloseReason, ClosedSession, FromManager,
+    usage::{UsageReport, VolumeList},
+};
 use swarm_types::{NetworkId, NodeDiagnosis, NodeId, SessionId};
 use tokio::{
     sync::{Notify, Semaphore, mpsc, watch},
@@ -57,6 +61,7 @@ pub(super) struct SessionHandle {
     /// Carries the requests for logs, streams, images and diagnoses.
     pub(super) calls_tx: mpsc::Sender<Box<FromManager>>,
     pub(super) services: AgentServices,
+    pub(super) usage: SessionUsage,
 }
 
 /// The fields of the agent's Hello that say which calls it accepts.
@@ -92,7 +97,8 @@ impl DispatcherState {
         let close = watch::Sender::new(None);
         let (calls_tx, calls_rx) = mpsc::channel(CALLS_QUEUED_MAX);
         let inbox = SessionInbox { wake: Arc::clone(&wake), closing: close.subscribe(), calls_rx };
-        let entry = SessionHandle { session_id, wake, close, progress: draining::NetworkProgress::default(), calls_tx, services };
+        let usage = SessionUsage::default();
+        let entry = SessionHandle { session_id, wake, close, progress: draining::NetworkProgress::default(), calls_tx, services, usage };
         let old = self.sessions.lock().expect("the lock is not poisoned").insert(node_id, entry);
         if let Some(old) = old {
             old.close.send_replace(Some(CloseReason::Replaced));
@@ -152,6 +158,12 @@ impl DispatcherState {
         }
         drop(sessions);
         self.progress.send_replace(());
+    }
+
+    pub(super) fn record_usage(&self, node_id: NodeId, report: UsageReport, volumes: Option<Arc<VolumeList>>) {
+        if let Some(entry) = self.sessions.lock().expect("the lock is not poisoned").get_mut(&node_id) {
+            entry.usage.record(report, volumes);
+        }
     }
 
     /// Wakes the sessions whose node is on one of the networks.

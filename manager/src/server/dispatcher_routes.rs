@@ -13,6 +13,7 @@ use swarm_protocol::{
     LeaderMessage, LeaderResponse, LogSubscriptionRelay,
     images::{ImageSearch, ImageSearchRequest},
     node_stream::{CallDelivery, StreamCallRelay},
+    usage::{NodeReport, UsageRequest},
 };
 use swarm_types::{NodeDiagnosis, NodeId};
 
@@ -131,4 +132,8 @@ pub(super) async fn find_image(
     Msgpack(request): Msgpack<ImageSearchRequest>,
 ) -> Msgpack<ImageSearch> {
     Msgpack(dispatcher.find_image(&request).await)
+}
+
+pub(super) async fn usage(State(dispatcher): State<Dispatcher>, Msgpack(request): Msgpack<UsageRequest>) -> Msgpack<Vec<NodeReport>> {
+    Msgpack(dispatcher.usage_reports(&request))
 }

@@ -117,6 +117,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         ),
         route(paths::DISPATCH_STREAM, Permission::ManagerOnly, post(dispatcher_routes::relay_stream_call).with_state(dispatcher.clone())),
         route(paths::DISPATCH_FIND_IMAGE, Permission::ManagerOnly, post(dispatcher_routes::find_image).with_state(dispatcher.clone())),
+        route(paths::DISPATCH_USAGE, Permission::ManagerOnly, post(dispatcher_routes::usage).with_state(dispatcher.clone())),
         route(paths::DISPATCH_LOGS, Permission::ManagerOnly, post(dispatcher_routes::relay_log_subscription).with_state(dispatcher)),
         route(paths::RAFT_APPEND, Permission::ManagerCertificate, post(raft_routes::append).with_state(raft.clone())),
         route(paths::RAFT_VOTE, Permission::ManagerCertificate, post(raft_routes::vote).with_state(raft.clone())),

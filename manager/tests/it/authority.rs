@@ -207,7 +207,7 @@ async fn every_route_admits_exactly_its_permitted_callers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_managers_call_nodes_and_only_the_private_socket_opens_streams() {
     let world = world().await;
-    for path in [paths::DISPATCH_STREAM, paths::DISPATCH_FIND_IMAGE, paths::ACCESS_RECORD] {
+    for path in [paths::DISPATCH_STREAM, paths::DISPATCH_FIND_IMAGE, paths::DISPATCH_USAGE, paths::ACCESS_RECORD] {
         assert!(world.routes.contains(&(path, Permission::ManagerOnly)), "{path}");
     }
     for prefix in ["", paths::FORWARD_PREFIX] {

@@ -104,6 +104,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         tasks: worker,
         log_subscriptions_tx: None,
         stream_calls_tx: None,
+        usage_source: None,
         image_server: None,
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,

@@ -45,6 +45,7 @@ async fn serve_connection(proxy: &Proxy, mut frames: FrameStream, launch_id: &st
                     proxy.configure(&config);
                     acks.push_back(proxy.upstream.tasks.wait_for_retired().map(move |()| seq));
                 }
+                Some(ToProxy::RequestCounts) => frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?,
                 Some(ToProxy::Metrics) => frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?,
                 None => return Ok(()),
             },

@@ -254,6 +254,7 @@ impl Session {
                             FromAgent::Diagnosis { request_id, diagnosis } => self.shared.diagnoses.deliver(request_id, node_id, *diagnosis),
                             FromAgent::ImageCopy { request_id, copy } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::Copy(copy)),
                             FromAgent::ImageList { request_id, images } => self.shared.image_searches.deliver(request_id, node_id, ImageResponse::List(images)),
+                            FromAgent::Usage { report, volumes } => self.shared.record_usage(node_id, *report, volumes),
                             message => handle_report(node_id, message, &mut outbox)?,
                         }
                     }
@@ -396,7 +397,7 @@ fn known_index(state: &State, generation: Generation) -> Option<u64> {
 fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Result<(), SessionEnd> {
     match message {
         FromAgent::Heartbeat | FromAgent::Applied { .. } | FromAgent::Diagnosis { .. } => Ok(()),
-        FromAgent::ImageCopy { .. } | FromAgent::ImageList { .. } => Ok(()),
+        FromAgent::ImageCopy { .. } | FromAgent::ImageList { .. } | FromAgent::Usage { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
             for StatusReport { status, .. } in &mut reports {
                 replace_control(&mut status.message);

@@ -1,0 +1,136 @@
+//! The reports of nodes about their resource usage and their volumes. They never enter the Raft log.
+//!
+//! While the API port is on, each manager requests a report through each of its sessions. It then fetches the reports of the other managers.
+//! A list of volumes travels only to a receiver that lacks its revision.
+
+use serde::{Deserialize, Serialize};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_types::{NodeId, ServiceId, TaskId};
+
+/// These limits keep a report below `NODE_MESSAGE_BYTES_MAX`. Further entries are dropped.
+const TASKS_MAX: usize = 4000;
+const SERVICES_MAX: usize = 1000;
+const VOLUMES_MAX: usize = 2000;
+/// For all texts of one volume together.
+const VOLUME_BYTES_MAX: usize = 512;
+
+/// Rates are averages since the previous report.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UsageReport {
+    /// Includes the processes outside of tasks.
+    pub host: Option<ResourceUsage>,
+    /// The file system of the engine.
+    pub disk: Option<DiskUsage>,
+    pub tasks: Vec<(TaskId, ResourceUsage)>,
+    /// The services whose routes had requests at the node's proxy.
+    pub requests: Vec<(ServiceId, RequestRates)>,
+}
+
+impl UsageReport {
+    /// Drops duplicates and the entries beyond the limits. The busiest services stay.
+    pub fn enforce_limits(&mut self) {
+        self.tasks.truncate(TASKS_MAX);
+        self.tasks.sort_unstable_by_key(|(task, _)| *task);
+        self.tasks.dedup_by_key(|(task, _)| *task);
+        self.tasks.shrink_to_fit();
+        self.requests.sort_unstable_by_key(|(service, _)| *service);
+        self.requests.dedup_by_key(|(service, _)| *service);
+        self.requests.sort_by_key(|(_, rates)| Reverse(rates.requests_per_minute));
+        self.requests.truncate(SERVICES_MAX);
+        self.requests.shrink_to_fit();
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceUsage {
+    pub nano_cpus: u64,
+    pub memory_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUsage {
+    pub total_bytes: u64,
+    pub used_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestRates {
+    pub requests_per_minute: u32,
+    /// Responses with a status from 500 to 599.
+    pub errors_per_minute: u32,
+}
+
+/// The named volumes of one engine.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeList {
+    /// Differs between any two different lists of one node.
+    pub revision: u64,
+    pub volumes: Vec<NamedVolume>,
+    /// Set if the engine did not respond, or if volumes exceed the limits.
+    pub is_incomplete: bool,
+}
+
+impl VolumeList {
+    /// Sorts the volumes by name, and drops duplicates and those beyond the limits.
+    pub fn enforce_limits(&mut self) {
+        self.volumes.sort_unstable();
+        self.volumes.dedup_by(|a, b| a.name == b.name);
+        let count = self.volumes.len();
+        self.volumes.retain(|volume| volume.name.len() + volume.driver.len() + volume.stack.len() <= VOLUME_BYTES_MAX);
+        self.volumes.truncate(VOLUMES_MAX);
+        self.volumes.shrink_to_fit();
+        self.is_incomplete |= self.volumes.len() < count;
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct NamedVolume {
+    pub name: String,
+    pub driver: String,
+    /// Empty outside of a stack.
+    pub stack: String,
+}
+
+/// Requests the newest reports of the nodes that have a session with the receiver.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageRequest {
+    /// The lists that the caller has.
+    pub volume_revisions: BTreeMap<NodeId, u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeReport {
+    pub node: NodeId,
+    /// The time since the report arrived, so that the clocks of the managers need not agree.
+    pub age: Duration,
+    pub usage: Arc<UsageReport>,
+    /// `None` keeps the caller's list.
+    pub volumes: Option<Arc<VolumeList>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{FromAgent, encode};
+
+    #[test]
+    fn the_largest_report_fits_into_a_message() {
+        let seeds = || (0..10_000_u128).map(|number| (number / 2).to_be_bytes());
+        let usage = ResourceUsage { nano_cpus: u64::MAX, memory_bytes: u64::MAX };
+        let rates = RequestRates { requests_per_minute: u32::MAX, errors_per_minute: u32::MAX };
+        let mut report = UsageReport {
+            tasks: seeds().step_by(2).map(|seed| (TaskId::from_random(seed), usage)).collect(),
+            requests: seeds().map(|seed| (ServiceId::from_random(seed), rates)).collect(),
+            ..UsageReport::default()
+        };
+        let volume = |number| NamedVolume { name: format!("{number:0VOLUME_BYTES_MAX$}"), ..NamedVolume::default() };
+        let mut list = VolumeList { volumes: (0..3000).map(volume).collect(), ..VolumeList::default() };
+        report.enforce_limits();
+        list.enforce_limits();
+        assert_eq!((report.tasks.len(), report.requests.len(), list.volumes.len()), (TASKS_MAX, SERVICES_MAX, VOLUMES_MAX));
+        assert!(list.is_incomplete && report.requests[0].0 != report.requests[1].0);
+        let frame = encode(&FromAgent::Usage { report: Box::new(report), volumes: Some(Arc::new(list)) }).unwrap();
+        assert!(frame.len() < swarm_types::limits::NODE_MESSAGE_BYTES_MAX);
+    }
+}

@@ -1,0 +1,75 @@
+//! Holds the newest usage report of a session until the managers fetch it.
+
+use std::sync::Arc;
+use swarm_protocol::{
+    FromManager,
+    usage::{NodeReport, UsageReport, UsageRequest, VolumeList},
+};
+use swarm_types::NodeId;
+use tokio::time::Instant;
+
+/// Bounds one response. The caller receives the remaining lists with its next requests.
+const VOLUMES_PER_RESPONSE_MAX: usize = 20_000;
+
+#[derive(Default)]
+pub(super) struct SessionUsage {
+    is_requested: bool,
+    report: Option<(Instant, Arc<UsageReport>)>,
+    volumes: Option<Arc<VolumeList>>,
+}
+
+impl SessionUsage {
+    pub(super) fn request(&mut self) -> FromManager {
+        self.is_requested = true;
+        FromManager::ReportUsage { volumes_revision: self.volumes.as_ref().map(|list| list.revision) }
+    }
+
+    /// Accepts one report per request.
+    pub(super) fn record(&mut self, mut report: UsageReport, volumes: Option<Arc<VolumeList>>) {
+        if !std::mem::take(&mut self.is_requested) {
+            return;
+        }
+        report.enforce_limits();
+        self.report = Some((Instant::now(), Arc::new(report)));
+        if let Some(mut list) = volumes {
+            Arc::make_mut(&mut list).enforce_limits();
+            self.volumes = Some(list);
+        }
+    }
+}
+
+pub(super) fn collect_reports<'a>(sessions: impl Iterator<Item = (NodeId, &'a SessionUsage)>, request: &UsageRequest) -> Vec<NodeReport> {
+    let mut volume_count = 0;
+    let reports = sessions.filter_map(|(node, session)| {
+        let (received_at, usage) = session.report.clone()?;
+        let known = request.volume_revisions.get(&node);
+        let volumes = session.volumes.clone().filter(|list| known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX);
+        volume_count += volumes.as_ref().map_or(0, |list| list.volumes.len());
+        Some(NodeReport { node, age: received_at.elapsed(), usage, volumes })
+    });
+    reports.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requested_reports_and_unknown_volumes_are_passed_on() {
+        let node = NodeId::from_random([1; 16]);
+        let list = |revision| Some(Arc::new(VolumeList { revision, ..VolumeList::default() }));
+        let collect = |session: &SessionUsage, known| {
+            collect_reports([(node, session)].into_iter(), &UsageRequest { volume_revisions: [(node, known)].into() })
+        };
+        let mut session = SessionUsage::default();
+        session.record(UsageReport::default(), list(1));
+        assert_eq!(collect(&session, 0), []);
+        assert_eq!(session.request(), FromManager::ReportUsage { volumes_revision: None });
+        session.record(UsageReport::default(), list(2));
+        session.record(UsageReport::default(), list(3));
+        assert_eq!(session.request(), FromManager::ReportUsage { volumes_revision: Some(2) });
+        session.record(UsageReport::default(), None);
+        assert_eq!(collect(&session, 1)[0].volumes, list(2));
+        assert_eq!(collect(&session, 2)[0].volumes, None);
+    }
+}
