@@ -27,10 +27,16 @@ if [ ! "$bin_dir" ]; then
 		/usr/bin/python3 -m venv "$tools"
 		"$tools/bin/pip" install --quiet ziglang==0.14.1 cargo-zigbuild==0.20.1
 	fi
+	sh scripts/web.sh
 	triple=$(uname -m)-unknown-linux-gnu
 	cargo zigbuild --locked --profile dist --target "$triple.$glibc" --package swarm-cli --package swarm-agent --package swarm-manager \
 		--package swarm-proxy
 	bin_dir=${CARGO_TARGET_DIR:-target}/$triple/dist
+fi
+
+if grep -qF swarm-web-stub "$bin_dir/swarm-manager"; then
+	echo "packages: $bin_dir/swarm-manager has no web UI; run \`sh scripts/web.sh\` and build it again" >&2
+	exit 1
 fi
 
 rm -rf "$out"

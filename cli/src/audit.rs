@@ -24,7 +24,7 @@ const STREAM_FORMAT: &str =
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct AuditArgs {
-    /// Show only the records of this user, of "service:NAME", or of "(local)"
+    /// Show only the records of this user, of "service:NAME", of "(local)" or of "(local-ui)"
     #[arg(long, value_name = "string")]
     user: Option<String>,
     /// Show only the records of this stack

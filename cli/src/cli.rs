@@ -54,6 +54,8 @@ pub(crate) struct Cli {
     pub(crate) config: ConfigFile,
     /// Name of the Docker context in use.
     pub(crate) context: String,
+    /// The `host:port` of an endpoint with TLS.
+    pub(crate) tls_address: Option<String>,
 }
 
 impl Cli {
@@ -80,6 +82,11 @@ impl Cli {
             tls_key: globals.tls_key.clone(),
         };
         let endpoint = resolve(&flags, &environment, &config, &dir).map_err(|e| CliError::new(e.to_string()))?;
+        let tls_address = match &endpoint.transport {
+            Transport::Tcp { host, port, tls: Some(_) } if host.contains(':') => Some(format!("[{host}]:{port}")),
+            Transport::Tcp { host, port, tls: Some(_) } => Some(format!("{host}:{port}")),
+            _ => None,
+        };
         let version =
             environment.get("DOCKER_API_VERSION").map(str::parse::<ApiVersion>).transpose().map_err(|e| CliError::new(e.to_string()))?;
         let mut headers = config.http_headers.clone();
@@ -90,7 +97,7 @@ impl Cli {
         }
         let client = Client::with_options(endpoint, ClientOptions { version, headers: headers.into_iter().collect() });
         let context = context_name(&flags, &environment, &config).to_owned();
-        Ok(Self { api: Api { client, version_pinned: version.is_some() }, context, config })
+        Ok(Self { tls_address, api: Api { client, version_pinned: version.is_some() }, context, config })
     }
 }
 

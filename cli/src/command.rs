@@ -16,6 +16,7 @@ use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
 use crate::swarm_cmd::{self, ReconnectArgs, RestoreArgs, SwarmCommand};
 use crate::system::{self, EventsArgs, FormatArgs, SystemCommand};
+use crate::user::ui::{self, UiArgs};
 use crate::user::{self, UserCommand};
 use crate::volume::{self, VolumeCommand};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
@@ -65,6 +66,9 @@ enum RootCommand {
     /// Show the log of writes, execs, logins and refusals
     #[command(override_usage = "[OPTIONS]", after_help = audit::EXAMPLES)]
     Audit(AuditArgs),
+    /// Print a link that logs a browser in to the web UI
+    #[command(override_usage = "[OPTIONS]", after_help = ui::EXAMPLES)]
+    Ui(UiArgs),
     /// Manage the volumes of this host
     #[command(subcommand, override_usage = "COMMAND")]
     Volume(VolumeCommand),
@@ -193,6 +197,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
             RootCommand::Route(command) => route::run(command, invocation, &cli).await,
             RootCommand::User(command) => user::run(command, invocation, &cli).await,
+            RootCommand::Ui(args) => ui::run(&args, invocation, &cli).await,
             RootCommand::Audit(args) => audit::run(&args, invocation, &cli).await,
             RootCommand::Volume(command) => volume::run(command, invocation, &cli).await,
             RootCommand::Inspect(args) => inspect_any::inspect(&args, invocation, &cli).await,

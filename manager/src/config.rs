@@ -52,6 +52,9 @@ pub struct Config {
     /// Log entries kept behind a snapshot for slow followers. Zero follows the setting of the swarm.
     #[arg(long, default_value_t = 0)]
     pub raft_entries_kept: u64,
+    /// Only the program embeds them, so the library and its tests do not depend on them.
+    #[arg(skip)]
+    pub web_files: &'static [crate::api::WebFile],
 }
 
 impl Config {

@@ -6,13 +6,18 @@ use std::{
     io::{self, IsTerminal},
     process::ExitCode,
 };
-use swarm_manager::config::{Config, LogFormat};
+use swarm_manager::{
+    api::WebFile,
+    config::{Config, LogFormat},
+};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
 /// Each log entry allocates hundreds of objects that another thread frees. glibc's allocator takes a fifth of the CPU time for that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+static WEB_FILES: &[WebFile] = &include!(concat!(env!("OUT_DIR"), "/web_files.rs"));
 
 /// Free pages return to the kernel after this time. With the default of a second, a burst of changes needs a tenth more memory.
 const PURGE_DELAY_MS: std::ffi::c_long = 10;
@@ -22,7 +27,7 @@ const NICE: i32 = -10;
 fn main() -> ExitCode {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
     let config = match Config::from_args() {
-        Ok(config) => config,
+        Ok(config) => Config { web_files: WEB_FILES, ..config },
         Err(error) => {
             eprintln!("swarm-manager: could not read the file of arguments: {error}");
             return ExitCode::from(125);

@@ -50,6 +50,9 @@ pub(crate) struct SpecFlags {
     /// Further names and addresses under which users reach the managers, separated by commas; replaces the list, "" clears it
     #[arg(long, value_name = "list", value_delimiter = ',')]
     pub(crate) api_host: Vec<String>,
+    /// DNS name under which the proxy serves the web UI; needs --api=on and --proxy=on, "" clears it
+    #[arg(long, value_name = "string")]
+    pub(crate) ui_host: Option<String>,
     /// Write the audit log ("on", "off") (default "on" from the first use of --api)
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) audit: Option<bool>,
@@ -74,10 +77,13 @@ impl SpecFlags {
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);
         spec.audit = self.audit.or(spec.audit);
-        if self.api.is_some() || self.api_port.is_some() || !self.api_host.is_empty() {
+        if self.api.is_some() || self.api_port.is_some() || !self.api_host.is_empty() || self.ui_host.is_some() {
             let api = spec.api.get_or_insert_default();
             api.enabled = self.api.unwrap_or(api.enabled);
             api.port = self.api_port.unwrap_or(api.port);
+            if let Some(host) = &self.ui_host {
+                api.ui_host = host.to_ascii_lowercase();
+            }
             if !self.api_host.is_empty() {
                 api.hosts = self.api_host.iter().filter(|host| !host.is_empty()).cloned().collect();
             }

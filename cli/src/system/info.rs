@@ -248,6 +248,9 @@ fn swarm(out: &mut String, info: &SwarmInfo) {
         }
         if let Some(api) = cluster.spec.api.as_ref().filter(|api| api.enabled) {
             let _ = writeln!(out, "  API:\n   Port: {}\n   Audit Log: {}", api.port, cluster.spec.audit.unwrap_or(true));
+            if !api.ui_host.is_empty() {
+                let _ = writeln!(out, "   UI Host: {}", api.ui_host);
+            }
             if !api.hosts.is_empty() {
                 let _ = writeln!(out, "   Hosts: {}", api.hosts.join(", "));
             }

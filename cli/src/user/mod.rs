@@ -3,6 +3,7 @@
 mod context_file;
 mod credential;
 mod show;
+pub(crate) mod ui;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};

@@ -88,6 +88,9 @@ async fn serve_route(served: &ServedRoute, request: Request<Body>, client: &Clie
     let (Ok(chain), None) = (&served.chain, &served.route.closed) else {
         return plain_page(StatusCode::SERVICE_UNAVAILABLE, "This route is closed.");
     };
+    if let Some(managers) = &served.managers {
+        return Box::pin(chain.run(request, client, upstream, |request| managers.forward(request, client.origin))).await;
+    }
     if chain.is_empty() {
         return upstream.forward(&served.route, request).await;
     }

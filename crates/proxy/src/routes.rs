@@ -1,6 +1,6 @@
 //! Holds the routes in the form that serves requests.
 
-use crate::{metrics::RouteMetrics, middleware::Chain};
+use crate::{metrics::RouteMetrics, middleware::Chain, upstream::Managers};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::proxy::RequestCount;
 use swarm_routing::{RequestHead, Route, RouteTable};
@@ -11,13 +11,19 @@ pub(crate) struct ServedRoute {
     /// An error closes the route.
     pub chain: http::Result<Chain>,
     pub metrics: Arc<RouteMetrics>,
+    pub managers: Option<Box<Managers>>,
 }
 
 impl ServedRoute {
     fn new(route: &Arc<Route>, previous: Option<&Arc<Self>>) -> Self {
         let metrics = previous.map(|previous| Arc::clone(&previous.metrics)).filter(|metrics| metrics.service == route.service_name);
         let metrics = metrics.unwrap_or_else(|| Arc::new(RouteMetrics::new(&route.name, &route.service_name)));
-        Self { route: Arc::clone(route), chain: Chain::new(route), metrics }
+        Self {
+            route: Arc::clone(route),
+            chain: Chain::new(route),
+            metrics,
+            managers: route.managers.as_ref().map(Managers::new).map(Box::new),
+        }
     }
 }
 

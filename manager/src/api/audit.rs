@@ -83,11 +83,10 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     let rank = |change: &&mut Change| match change.key() {
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
-        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::AuditRecord => 2,
-        // The write of a session brings its own record.
-        Key::BrowserSession(_) => 3,
+        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::BrowserSession(_) | Key::AuditRecord => 2,
     };
-    let Some(change) = changes.iter_mut().min_by_key(rank).filter(|change| change.key() != Key::AuditRecord) else { return };
+    let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
+    let Some(change) = changes.iter_mut().min_by_key(rank).filter(|_| !has_record) else { return };
     let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
     let is_recorded = turns_on || state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
     let record = is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));

@@ -1,6 +1,6 @@
 //! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
-use super::{ApiError, Context, audit, request::ApiRequest, stack_policy};
+use super::{ApiError, Context, admission::session::guard_rights, audit, request::ApiRequest, stack_policy};
 use crate::{
     epochs,
     store::{ProposeError, ReadError, Store},
@@ -8,7 +8,6 @@ use crate::{
 use std::sync::Arc;
 use swarm_access::{Denial, View};
 use swarm_planner::NetworkInUse;
-use swarm_protocol::Subject;
 use swarm_state::{Batch, Change, Cluster, Guard, Key, Object, State};
 use swarm_types::Actor;
 
@@ -52,9 +51,7 @@ pub(super) async fn commit<T>(
         check_ownership(&view, &plan.changes)?;
         plan.guards.extend(stack_policy::enforce(&view, &mut plan.changes, plan.only_scales)?);
         // No write of a user follows the removal of its rights in the log.
-        if let Subject::User(id, _) = request.subject {
-            plan.guards.extend(view.state.version(Key::User(id)).map(|version| Guard::At(Key::User(id), version)));
-        }
+        plan.guards.extend(guard_rights(&view.state, request.subject));
         audit::add_record(&view, request, &mut plan.changes, std::mem::take(&mut plan.detail));
         Ok::<_, ApiError>(plan)
     };

@@ -54,6 +54,8 @@ pub struct Context {
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.
     pub(super) networks_lock: Arc<Mutex<()>>,
+    /// Serializes the writes of browser sessions, and of the settings that end them all.
+    pub(super) sessions_lock: Arc<Mutex<()>>,
     pub(super) policy_locks: Arc<PolicyLocks>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
@@ -76,6 +78,7 @@ impl Context {
             node_id,
             ports_lock,
             networks_lock,
+            sessions_lock: Arc::default(),
             policy_locks: Arc::default(),
             events,
             logs,

@@ -4,7 +4,9 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    handlers::{audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, stacks, swarm, tasks, users},
+    handlers::{
+        audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, sessions, stacks, swarm, tasks, users,
+    },
     request::ApiRequest,
     status::ApiResult,
 };
@@ -17,6 +19,9 @@ use swarm_engine_api::decode_path;
 use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
 pub(super) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
+pub(super) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
+/// Only managers call these, so the API port does not serve them.
+pub(super) const INTERNAL_PATHS: [&str; 2] = [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH];
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm", "swarm.inspect", Cluster, Read(swarm::inspect)),
@@ -36,6 +41,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("POST", "/swarm/users/{id}/update", "user.update", Users, Write(|c, r| users::update(c, r).boxed())),
     endpoint("POST", "/swarm/users/{id}/rotate", "user.rotate", Users, Write(|c, r| users::rotate(c, r).boxed())),
     endpoint("DELETE", "/swarm/users/{id}", "user.remove", Users, Write(|c, r| users::remove(c, r).boxed())),
+    endpoint("POST", "/swarm/login-links", "login-link.create", Right::Read, Write(|c, r| sessions::create_link(c, r).boxed())),
+    endpoint("POST", CREATE_SESSION_PATH, "login", Cluster, Write(|c, r| sessions::create(c, r).boxed())),
+    endpoint("DELETE", "/swarm/session", "logout", Right::Read, Write(|c, r| sessions::log_out(c, r).boxed())),
+    endpoint("DELETE", "/swarm/sessions", "session.remove", Right::Read, Write(|c, r| sessions::remove_all(c, r).boxed())),
     endpoint("GET", "/swarm/stacks", "stack.list", Right::Read, Read(stacks::list)),
     endpoint("GET", "/swarm/stacks/{id}", "stack.inspect", Right::Read, Read(stacks::inspect)),
     endpoint("POST", "/swarm/stacks/{id}/check", "stack.check", Right::Read, Read(stacks::check)),
@@ -225,6 +234,7 @@ mod tests {
         let mut served: BTreeSet<_> = own_endpoints.map(|endpoint| format!("{} {}", endpoint.method, endpoint.path)).collect();
         let own_routes = crate::api::port::routes::ROUTES.iter().filter(|route| route.path.starts_with("/swarm/"));
         served.extend(own_routes.map(|route| format!("{} {}", route.method, route.path)));
+        served.extend(["POST /swarm/session", "GET /exec/{id}/ws"].map(str::to_owned));
         assert_eq!(served, documented, "ENDPOINTS and docs/reference/openapi.yaml differ");
     }
 

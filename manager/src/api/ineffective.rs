@@ -48,6 +48,10 @@ const CONTAINER: &[Rule<ContainerSpec>] = &[
 ];
 
 const SWARM: &[Rule<SwarmSpec>] = &[
+    ("the host of the web UI has no effect until `swarm update --api=on --proxy=on`", |spec| {
+        let has_proxy = spec.proxy.as_ref().is_some_and(|proxy| proxy.enabled);
+        spec.api.as_ref().is_some_and(|api| !(api.ui_host.is_empty() || (api.enabled && has_proxy)))
+    }),
     ("ElectionTick and HeartbeatTick of the swarm have no effect, because elections adapt their timing by themselves", |s| {
         let ticks = |spec: &SwarmSpec| (spec.raft.election_tick, spec.raft.heartbeat_tick);
         ticks(&complete_swarm(s.clone())) != ticks(&complete_swarm(SwarmSpec::default()))

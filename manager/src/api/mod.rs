@@ -39,6 +39,6 @@ pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, Forward
 pub(crate) use credentials::ensure_user_ca;
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
-pub use port::Port;
+pub use port::{Port, WebFile};
 pub use serve::{record_remote_access, router};
 pub use status::ApiError;

@@ -12,7 +12,7 @@ use crate::store::Leadership;
 use axum::{Router, body::Body, extract::State, response::IntoResponse};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use std::{sync::Arc, time::Duration};
-use swarm_access::{Principal, PrincipalName};
+use swarm_access::{InvalidCredential, Principal, PrincipalName};
 use swarm_protocol::{Caller, Subject, headers, node_stream::AccessRecord};
 use swarm_types::{
     PayloadSpec, RemoteManager,
@@ -67,6 +67,8 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
     let result = run(context, &request, endpoint, is_forwarded).await;
     let is_write = matches!(endpoint.handler, Handler::Write(_));
     match &result {
+        // The port records this one, because the subject is not that of the browser.
+        Err(ApiError::Unauthenticated(InvalidCredential::LoginLink)) => {}
         Err(error @ (ApiError::Unauthenticated(_) | ApiError::Denied(_))) => {
             record_refusal(context, audit::refused(describe(context, &request), error)).await
         }

@@ -128,7 +128,8 @@ async fn start(
     if member.finished && !member.forcing {
         raft.suspend();
     }
-    let Modules { handlers, leader_client, events, context } = Modules::start(&raft, &peers, identity.node_id, identity.cluster_id);
+    let Modules { handlers, leader_client, events, context } =
+        Modules::start(&raft, &peers, identity.node_id, identity.cluster_id, config.web_files);
     let Handlers { store, port: api_port, dispatcher, raft: RaftRoutes { membership, .. }, .. } = handlers.clone();
     let listen = config.listen_addr.to_string();
     let advertise = config.advertise_addr.clone();

@@ -23,7 +23,13 @@ pub(super) struct Modules {
 
 impl Modules {
     /// Also starts the loops of the dispatcher.
-    pub(super) fn start(raft: &RaftNode, peers: &Arc<Peers>, node_id: NodeId, cluster_id: ClusterId) -> Self {
+    pub(super) fn start(
+        raft: &RaftNode,
+        peers: &Arc<Peers>,
+        node_id: NodeId,
+        cluster_id: ClusterId,
+        web_files: &'static [api::WebFile],
+    ) -> Self {
         let store = raft.store();
         let membership = Membership::new(raft.clone());
         let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(peers), node_id, membership.clone()));
@@ -42,7 +48,7 @@ impl Modules {
             ca: authority,
             dispatcher,
             logs,
-            port: api::Port::new(context.clone().with_node_streams(streams.clone())),
+            port: api::Port::new(context.clone().with_node_streams(streams.clone())).with_web_files(web_files),
             streams,
             api: api::router(context.clone()),
             store,

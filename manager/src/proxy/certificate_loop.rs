@@ -88,7 +88,7 @@ impl CachedInputs {
         if self.names_index.replace(index) != Some(index) {
             self.names = routed_names(state, &compile_routes(state).routes);
         }
-        let index = state.changed(Table::Secrets).max(policies);
+        let index = state.changed(Table::Secrets).max(state.changed(Table::Cluster)).max(policies);
         if self.secrets_index.replace(index) != Some(index) {
             self.secrets = SecretIndex::new(state);
         }

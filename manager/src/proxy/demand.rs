@@ -34,45 +34,52 @@ pub(super) struct SecretCertificate {
     created_at: Timestamp,
     pub(super) id: SecretId,
     pub(super) starts_at: Timestamp,
+    is_restricted: bool,
 }
 
 /// The secrets with the label [`CERTIFICATE_LABEL`], by the names in their certificates.
 #[derive(Default)]
-pub(super) struct SecretIndex(BTreeMap<String, Vec<SecretCertificate>>);
+pub(super) struct SecretIndex {
+    by_name: BTreeMap<String, Vec<SecretCertificate>>,
+    /// A restricted stack must not have the key for this name.
+    ui_host: Option<String>,
+}
 
 impl SecretIndex {
     pub(super) fn new(state: &State) -> Self {
-        let mut index = Self::default();
+        let mut index = Self { ui_host: state.ui_host().map(str::to_owned), ..Self::default() };
         for secret in state.secrets().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL)) {
             // Admission rejects a secret that does not parse.
             let Ok(parsed) = ServerCertificate::from_pem(secret.spec.data.bytes()) else { continue };
+            let restriction = state.access().restriction(&secret.spec.labels);
             let certificate = SecretCertificate {
                 expires_at: Timestamp::from_system(parsed.not_after),
                 created_at: secret.created_at,
                 id: secret.id,
                 starts_at: Timestamp::from_system(parsed.not_before),
+                is_restricted: restriction.is_some(),
             };
-            let restriction = state.access().restriction(&secret.spec.labels);
             let is_granted = |name: &str| restriction.is_none_or(|policy| is_host_granted(&policy.grants, name));
             for name in parsed.names.into_iter().filter(|name| is_certifiable(name) && is_granted(name)) {
-                index.0.entry(name).or_default().push(certificate);
+                index.by_name.entry(name).or_default().push(certificate);
             }
         }
         index
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
+        self.by_name.keys()
     }
 
     pub(super) fn has_name(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.by_name.contains_key(name)
     }
 
     /// Includes the secrets that are not valid now. A wildcard covers one label.
     pub(super) fn covering(&self, name: &str) -> impl Iterator<Item = &SecretCertificate> + use<'_> {
-        let by_wildcard = name.split_once('.').and_then(|(_, parent)| self.0.get(&format!("*.{parent}")));
-        self.0.get(name).into_iter().chain(by_wildcard).flatten()
+        let by_wildcard = name.split_once('.').and_then(|(_, parent)| self.by_name.get(&format!("*.{parent}")));
+        let is_ui_host = self.ui_host.as_deref() == Some(name);
+        self.by_name.get(name).into_iter().chain(by_wildcard).flatten().filter(move |secret| !(is_ui_host && secret.is_restricted))
     }
 
     pub(super) fn best(&self, name: &str, now: Timestamp) -> Option<&SecretCertificate> {

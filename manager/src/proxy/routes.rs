@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 use swarm_planner::Constraint;
-use swarm_routing::{RouteSet, StackBoundaries};
+use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
 use swarm_state::{Event, Node, Object, State};
 use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec};
 
@@ -24,7 +24,19 @@ pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteS
 
 pub(crate) fn compile_specs(state: &State, specs: &[(ServiceId, &ServiceSpec)], proxy: &ProxySpec, shows: Visibility<'_>) -> RouteSet {
     let restriction = &|labels: &Labels| state.access().restriction(labels).map(|policy| &**policy);
-    swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows })
+    let mut routes = swarm_routing::compile_within(specs, proxy, StackBoundaries { restriction, shows });
+    if let Some((host, managers)) = web_ui(state) {
+        routes.add_web_ui(&host, &managers, proxy);
+    }
+    routes
+}
+
+/// Returns the host of the web UI and its destination, while the proxy serves it.
+pub(crate) fn web_ui(state: &State) -> Option<(String, ManagerPorts)> {
+    let host = state.ui_host()?.to_owned();
+    let addresses = state.managers().filter_map(|node| node.manager_addr.as_ref()?.rsplit_once(':'));
+    let hosts = addresses.map(|(host, _)| host.trim_matches(['[', ']']).to_owned()).collect();
+    Some((host, ManagerPorts { hosts, port: state.api_port()?.port, ca_certificate: state.cluster()?.user_ca.as_ref()?.chain.clone() }))
 }
 
 /// Ignores a policy that a write under a quota has only renewed.

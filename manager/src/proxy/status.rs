@@ -101,6 +101,13 @@ impl StatusView<'_> {
         let pool: BTreeSet<_> = route.backends.iter().map(|backend| backend.service).collect();
         let mut status =
             RouteStatus { name: route.name.clone(), host: route.summary(), ..self.describe_service(route.service, pool.clone()) };
+        if route.managers.is_some() {
+            status.service.clone_from(&route.service_name);
+            for node in self.state.managers() {
+                status.desired_tasks += 1;
+                status.healthy_tasks += u64::from(node.api.status.state == NodeState::Ready);
+            }
+        }
         if let Some(reason) = &route.closed {
             status.problems.retain(|problem| !problem.message.contains(reason));
             status.problems.insert(0, Finding::error(ROUTE_CHECK, format!("the route {} is closed: {reason}", status.host), LABEL_ADVICE));

@@ -3,12 +3,14 @@
 //! Invariant: a request that a task may have received is repeated only if its method is idempotent and its whole body is available.
 
 mod connection;
+mod managers;
 mod sockets;
 mod task;
 mod task_socket;
 mod task_table;
 mod upload;
 
+pub(crate) use managers::Managers;
 pub(crate) use sockets::SocketSource;
 
 use crate::{

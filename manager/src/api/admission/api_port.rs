@@ -31,6 +31,18 @@ pub(super) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Vec<G
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 
+/// Keeps the web UI from taking the host of a service.
+pub(super) fn check_ui_host(state: &State, spec: &SwarmSpec) -> ApiResult<()> {
+    let (Some(api), Some(proxy)) = (&spec.api, &spec.proxy) else { return Ok(()) };
+    if !api.enabled || !proxy.enabled || api.ui_host.is_empty() || state.ui_host() == Some(&api.ui_host) {
+        return Ok(());
+    }
+    let specs: Vec<_> = state.services().map(|service| (service.id, &*service.current.spec)).collect();
+    let holders = crate::proxy::compile_specs(state, &specs, proxy, &|_| true).services_of_host(&api.ui_host);
+    let holder = specs.iter().find(|(id, _)| holders.contains(id));
+    holder.map_or(Ok(()), |(_, service)| Err(ApiError::UiHostRouted { host: api.ui_host.clone(), service: service.name.clone() }))
+}
+
 fn publishes(ports: &[PortConfig], number: u16) -> bool {
     ports.iter().any(|port| port.protocol == PortProtocol::Tcp && port.published_port == u32::from(number))
 }

@@ -11,6 +11,7 @@ pub(super) mod proxy;
 mod random_names;
 pub(super) mod service;
 pub(super) mod service_spec;
+pub(super) mod session;
 pub(super) mod swarm;
 mod templates;
 pub(super) mod user;

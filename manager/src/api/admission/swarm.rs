@@ -1,6 +1,6 @@
 //! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
 
-use super::{StatefulSteps, StatelessSteps, api_port, proxy};
+use super::{StatefulSteps, StatelessSteps, api_port, proxy, session};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, linearizable_state, require_cluster},
@@ -100,7 +100,14 @@ impl StatefulSteps for UpdateSwarm {
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);
-        let guards = api_port::check_settings(state, &spec)?;
+        let mut guards = api_port::check_settings(state, &spec)?;
+        api_port::check_ui_host(state, &spec)?;
+        let mut changes = Vec::new();
+        if state.api_port().is_some() && spec.api.as_ref().is_some_and(|api| !api.enabled) {
+            changes.extend(state.access().sessions().map(session::delete_session));
+            guards.push(session::guard_sessions(state));
+            cluster.api_certificate = None;
+        }
         cluster.api.spec = spec;
         ensure_user_ca(&mut cluster)?;
         cluster.spec_version = Version::default();
@@ -110,7 +117,8 @@ impl StatefulSteps for UpdateSwarm {
         if let Some((root, cross_signed)) = &self.new_root {
             rotation::begin(&mut cluster, root, cross_signed.clone(), self.now)?;
         }
-        Ok(WritePlan { guards, ..WritePlan::new(vec![Change::update(Object::Cluster(Arc::new(cluster)))], ()) })
+        changes.push(Change::update(Object::Cluster(Arc::new(cluster))));
+        Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
     }
 }
 

@@ -155,7 +155,5 @@ pub(in crate::api) fn plan_credential(
 
 /// Returns the expiry of the client's own credential. An admin of the cluster has no such limit, because it is root on the managers.
 fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
-    let Subject::User(user, id) = subject else { return None };
-    let credentials = &view.state.access().user(user).filter(|_| !view.principal.is_cluster_admin())?.api.credentials;
-    credentials.iter().find(|credential| credential.id == id).map(|credential| credential.expires_at)
+    super::session::expiry_of(&view.state, subject).filter(|_| !view.principal.is_cluster_admin())
 }

@@ -11,6 +11,7 @@ pub(super) mod nodes;
 pub(super) mod payloads;
 pub(super) mod routes;
 pub(super) mod services;
+pub(super) mod sessions;
 pub(super) mod stacks;
 pub(super) mod swarm;
 pub(super) mod tasks;

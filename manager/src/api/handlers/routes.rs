@@ -10,6 +10,8 @@ use swarm_access::View;
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     let mut list = crate::proxy::list_routes_for(&view.state, crate::now(), &|labels| view.covers(labels));
-    list.routes.retain(|route| view.state.service_named(&route.service).is_some_and(|service| view.shows_service(service)));
+    list.routes.retain(|route| {
+        view.state.service_named(&route.service).map_or(view.principal.rights.cluster, |service| view.shows_service(service))
+    });
     json(StatusCode::OK, &list)
 }

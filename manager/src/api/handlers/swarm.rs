@@ -32,6 +32,7 @@ pub(crate) fn unlock_key(_: &Context, _: &ApiRequest, view: &View) -> ApiResult 
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let _lock = context.sessions_lock.lock().await;
     admit::<UpdateSwarm>(context, request).await?;
     Ok(empty(StatusCode::OK))
 }

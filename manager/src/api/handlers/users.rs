@@ -4,7 +4,7 @@ use crate::api::{
     ApiError, Context,
     admission::user::{check_name, plan_credential, plan_rights},
     commit::{WritePlan, commit, require_cluster},
-    credentials::host_of,
+    credentials::port_addresses,
     request::ApiRequest,
     resolve,
     status::{ApiResult, empty, json, json_list},
@@ -67,12 +67,7 @@ pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult
 /// Adds the addresses of the port, and the version of the stored user.
 fn complete_credential(context: &Context, mut issued: IssuedCredential) -> IssuedCredential {
     let state = context.store.state();
-    let api = state.cluster().and_then(|cluster| cluster.api.spec.api.clone()).unwrap_or_default();
-    let mut peers = context.store.peers();
-    peers.sort_by_key(|peer| !peer.leader);
-    let hosts = api.hosts.iter().map(String::as_str).chain(peers.iter().map(|peer| host_of(&peer.addr)));
-    let port = api.port;
-    issued.addresses = hosts.map(|host| if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }).collect();
+    issued.addresses = port_addresses(&context.store);
     if let Some(stored) = state.access().user(issued.user.id).filter(|stored| stored.api.rights == issued.user.rights) {
         issued.user.version = stored.api.version;
     }

@@ -1,17 +1,21 @@
 //! Identifies the client of a request, and limits and records failed attempts.
 
-use super::Port;
+use super::{
+    Port,
+    browser::headers::{is_from_browser, read_session},
+};
 use crate::api::{
     ApiError, audit,
-    credentials::Proof,
+    credentials::{Proof, SessionProof},
     serve::{current_state, record_refusal},
     status::ApiResult,
 };
-use http::{HeaderMap, header::AUTHORIZATION};
+use axum::body::Body;
+use http::{Request, header::AUTHORIZATION};
 use std::{net::IpAddr, time::Duration};
 use swarm_access::{InvalidCredential, Principal};
 use swarm_protocol::{Caller, Subject};
-use swarm_state::State;
+use swarm_state::{BrowserSession, State};
 
 pub(super) const LOGIN_ACTION: &str = "login";
 /// Per address and minute. Further failures get status 429 after a delay, and cause no work for the leader.
@@ -38,10 +42,19 @@ pub(super) struct Client {
     pub(super) source: Option<IpAddr>,
 }
 
-/// Removes the token from the headers. A token takes precedence over a certificate.
-pub(super) async fn authenticate(port: &Port, peer: &Peer, caller: &Caller, headers: &mut HeaderMap) -> ApiResult<Client> {
+/// Removes the token from the headers. A token takes precedence over a session, and a session over a certificate.
+pub(super) async fn authenticate(port: &Port, peer: &Peer, caller: &Caller, request: &mut Request<Body>) -> ApiResult<Client> {
     let Port { context, limits, .. } = port;
-    let header = headers.remove(AUTHORIZATION);
+    let header = request.headers_mut().remove(AUTHORIZATION);
+    if let (Peer::Tls { source, has_certificate, .. }, None) = (peer, &header) {
+        // A page without a login, or one whose session has ended, makes no failed attempt.
+        if let Some(proof) = read_session(request) {
+            let (session, principal) = find_session(port, *source, &proof).await?.ok_or(InvalidCredential::Session)?;
+            return Ok(Client { subject: Subject::Browser(session.id), principal, caller: caller.clone(), source: Some(*source) });
+        } else if !has_certificate && is_from_browser(request) {
+            return Err(InvalidCredential::Missing.into());
+        }
+    }
     let words = header.as_ref().and_then(|value| value.to_str().ok()?.split_once(' '));
     let token = words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).and_then(|(_, token)| Proof::of_token(token.trim()));
     let (source, proof) = match peer {
@@ -57,20 +70,46 @@ pub(super) async fn authenticate(port: &Port, peer: &Peer, caller: &Caller, head
         let principal = Principal::of(state, subject, crate::now()).map_err(|error| (subject, error))?;
         Ok(Client { subject, principal, caller: caller.clone(), source })
     };
-    let add_failures = |count| source.map_or(0, |source| limits.failures.add(source, count));
+    let failures = || source.map_or(0, |source| limits.failures.add(source, 0));
     let mut result = identify(&context.store.state());
     // The credential or the task may be newer than the state of this manager.
-    if result.is_err() && (proof.is_some() || source.is_none()) && add_failures(0) < FAILURES_MAX {
+    if result.is_err() && (proof.is_some() || source.is_none()) && failures() < FAILURES_MAX {
         result = identify(&current_state(context).await?);
     }
-    let (subject, error) = match result {
-        Ok(client) => return Ok(client),
-        Err(failure) => failure,
-    };
-    if add_failures(1) > FAILURES_MAX {
+    match result {
+        Ok(client) => Ok(client),
+        Err((subject, error)) => Err(refuse_attempt(port, source, subject, caller, error).await),
+    }
+}
+
+/// Above the limit this manager waits for its log instead of asking the leader. The limit refuses no valid proof, because all clients of a
+/// proxy share one address.
+pub(super) async fn find_session(port: &Port, source: IpAddr, proof: &SessionProof) -> ApiResult<Option<(BrowserSession, Principal)>> {
+    let Port { context, limits, .. } = port;
+    if let Some(found) = proof.verify(&context.store.state()) {
+        return Ok(Some(found));
+    }
+    if limits.unknown_sessions.add(source, 1) <= FAILURES_MAX {
+        return Ok(proof.verify(&current_state(context).await?));
+    }
+    tokio::time::sleep(FAILURE_DELAY).await;
+    // Without a quorum the session may exist, and the page must not drop its key.
+    if port.watchdog.has_quorum().await { Ok(proof.verify(&context.store.state())) } else { Err(ApiError::NoLeader) }
+}
+
+/// Counts and records a failed attempt.
+pub(super) async fn refuse_attempt(
+    port: &Port,
+    source: Option<IpAddr>,
+    subject: Subject,
+    caller: &Caller,
+    error: InvalidCredential,
+) -> ApiError {
+    let Port { context, limits, .. } = port;
+    if source.is_some_and(|source| limits.failures.add(source, 1) > FAILURES_MAX) {
         tokio::time::sleep(FAILURE_DELAY).await;
-        return Err(ApiError::TooManyFailures(error));
+        return ApiError::TooManyFailures(error);
     }
     record_refusal(context, audit::refused(audit::new_record(&context.store.state(), subject, caller, LOGIN_ACTION), &error)).await;
-    Err(error.into())
+    error.into()
 }

@@ -3,6 +3,7 @@
 use super::{
     Port,
     authentication::{Client, Peer, authenticate},
+    browser::{headers::name_forwarded_caller, serve_public},
     dispatch::dispatch,
     half_close::{ByteStream, DelayedEnd},
     limits::Share,
@@ -118,7 +119,14 @@ impl Connection {
         if self.signals.stop.is_cancelled() {
             return Err(ApiError::AccessEnded);
         }
-        let client = authenticate(&self.port, &self.peer, &self.caller, request.headers_mut()).await?;
+        let mut caller = self.caller.clone();
+        if let Peer::Tls { source, .. } = self.peer {
+            caller = name_forwarded_caller(&self.port.context.store, &caller, request.headers()).unwrap_or(caller);
+            if let Some(response) = serve_public(&self.port, source, &caller, &mut request).await {
+                return response;
+            }
+        }
+        let client = authenticate(&self.port, &self.peer, &caller, &mut request).await?;
         let Client { subject, principal, .. } = &client;
         let limits = &self.port.limits;
         if !self.share.initialized() {

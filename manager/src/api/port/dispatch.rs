@@ -3,6 +3,7 @@
 use super::{
     Port,
     authentication::{Client, LOGIN_ACTION},
+    browser::headers::is_cross_origin,
     containers::distribution::{add_warning, pin_update},
     open_request::OpenRequest,
     request::{PortRequest, new_record},
@@ -10,7 +11,7 @@ use super::{
 };
 use crate::api::{
     ApiError, audit,
-    endpoints::{self, AUDIT_RECORDS_PATH},
+    endpoints::{self, INTERNAL_PATHS},
     serve::{current_state, record_in_background, record_refusal, serve_as},
     status::ApiResult,
 };
@@ -20,6 +21,7 @@ use hyper::body::Body as _;
 use std::sync::Arc;
 use swarm_access::{Denial, Principal, View};
 use swarm_engine_api::{Query, decode_path};
+use swarm_protocol::Subject;
 use swarm_types::{
     ApiVersion,
     access::{AuditRecord, Right},
@@ -37,7 +39,7 @@ pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<B
         record_refusal(&port.context, audit::refused(describe(port, &client, "request", path), &error)).await;
         Err(error.into())
     };
-    if is_cross_origin(&request) {
+    if is_cross_origin(&request, matches!(client.subject, Subject::Browser(_))) {
         return refuse(" from a web page of another origin").await;
     }
     let route = routes::find(&method, path);
@@ -55,7 +57,7 @@ pub(super) async fn dispatch(port: &Port, client: Client, mut request: Request<B
             record_refusal(&port.context, audit::refused(describe(port, &client, route.action, target), error)).await;
         }
         result?
-    } else if path != AUDIT_RECORDS_PATH && endpoints::find(&method, request.uri().path()).is_ok() {
+    } else if !INTERNAL_PATHS.contains(&path) && endpoints::find(&method, request.uri().path()).is_ok() {
         let warning = Box::pin(pin_update(&port.context, client.subject, path, &mut request)).await?;
         add_warning(serve_endpoint(port, &client, request, &open).await, warning).await?
     } else {
@@ -102,6 +104,7 @@ async fn serve_route(
         version,
         http,
         open: open.clone(),
+        watchdog: port.watchdog.clone(),
     };
     open.until_revoked((route.handler)(request)).await?
 }
@@ -125,12 +128,4 @@ fn split_version(path: &str) -> ApiResult<(Option<ApiVersion>, &str)> {
         Some((version, rest)) => Ok((Some(version), rest)),
         None => Ok((None, path)),
     }
-}
-
-/// A browser presents an installed certificate for the requests of every page.
-fn is_cross_origin(request: &Request<Body>) -> bool {
-    let value = |name| request.headers().get(name).map(|value| value.as_bytes());
-    let host = request.uri().authority().map(|authority| authority.as_str().as_bytes()).or_else(|| value("host"));
-    value("origin").is_some_and(|origin| host.is_none() || origin.strip_prefix(b"https://") != host)
-        || matches!(value("sec-fetch-site"), Some(b"cross-site" | b"same-site"))
 }

@@ -33,6 +33,8 @@ pub(super) struct Limits {
     bytes: TieredQuota,
     /// Per minute.
     pub(super) failures: PeriodCounter<IpAddr>,
+    /// The links and sessions that this manager did not know, per minute.
+    pub(super) unknown_sessions: PeriodCounter<IpAddr>,
     /// Per hour.
     pub(super) uses: PeriodCounter<(Subject, IpAddr)>,
 }
@@ -43,6 +45,7 @@ impl Default for Limits {
             connections: TieredQuota::new(CONNECTIONS_MAX),
             bytes: TieredQuota::new(PENDING_BYTES_MAX),
             failures: PeriodCounter::new(Duration::from_secs(60)),
+            unknown_sessions: PeriodCounter::new(Duration::from_secs(60)),
             uses: PeriodCounter::new(Duration::from_secs(3600)),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Port, authentication::Peer, connection::Connection, limits::source_of};
 use crate::{
-    api::credentials::{Proof, host_of, user_ca},
+    api::credentials::{LOOPBACK_NAMES, Proof, host_of, user_ca},
     quota::{
         descriptors,
         host_pool::{HostPool, Lease},
@@ -19,6 +19,7 @@ use std::{
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
+use swarm_pki::UserCa;
 use swarm_protocol::{Caller, ManagerAddresses};
 use swarm_types::{Finding, validate::is_api_host};
 use tokio::{
@@ -134,6 +135,8 @@ struct TlsServer {
 
 struct ServedCertificate {
     names: Vec<String>,
+    /// That of the stored certificate. `None` for one that this manager has issued.
+    fingerprint: Option<String>,
     issued_at: SystemTime,
     config: Arc<ServerConfig>,
 }
@@ -164,22 +167,32 @@ impl TlsServer {
     fn tls_config(&self, local: IpAddr) -> anyhow::Result<Arc<ServerConfig>> {
         let state = self.port.context.store.state();
         let addresses = self.addresses_rx.borrow().clone();
-        let mut names = BTreeSet::from(["localhost", "127.0.0.1", "::1", host_of(&addresses.advertise)].map(str::to_owned));
+        let mut names = BTreeSet::from(LOOPBACK_NAMES.map(str::to_owned));
+        names.insert(host_of(&addresses.advertise).to_owned());
         names.extend(addresses.ip.into_iter().chain([local]).map(|ip| ip.to_string()));
         names.extend(state.node(self.port.context.node_id).map(|node| node.api.description.hostname.clone()));
         names.extend(state.api_port().into_iter().flat_map(|api| api.hosts.clone()));
         let names: Vec<_> = names.into_iter().filter(|name| is_api_host(name)).collect();
+        let stored = state.cluster().and_then(|cluster| cluster.api_certificate.as_ref());
+        let stored = stored.filter(|stored| {
+            stored.keyed.expires_at.since(crate::now()) > CERTIFICATE_AGE_MAX && names.iter().all(|name| stored.names.contains(name))
+        });
+        let fingerprint = stored.map(|stored| stored.fingerprint.clone());
         let mut served = self.certificate.lock().expect("the lock is not poisoned");
         if let Some(served) = &*served
             && served.names == names
+            && served.fingerprint == fingerprint
             && served.issued_at.elapsed().is_ok_and(|age| age < CERTIFICATE_AGE_MAX)
         {
             return Ok(Arc::clone(&served.config));
         }
         let root = state.cluster().and_then(|cluster| cluster.user_ca.as_ref()).context("the cluster has no CA for users")?;
         let issued_at = SystemTime::now();
-        let config = Arc::new(user_ca(root).server_config(&names, issued_at)?);
-        *served = Some(ServedCertificate { names, issued_at, config: Arc::clone(&config) });
+        let config = Arc::new(match stored {
+            Some(stored) => UserCa::server_config_with(&stored.keyed.chain, &stored.keyed.key.0)?,
+            None => user_ca(root).server_config(&names, issued_at)?,
+        });
+        *served = Some(ServedCertificate { names, fingerprint, issued_at, config: Arc::clone(&config) });
         Ok(config)
     }
 }

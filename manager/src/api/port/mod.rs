@@ -1,7 +1,7 @@
 //! Serves the API to users on a TLS port, and to service accounts on the streams of their nodes.
 //!
 //! Invariants:
-//! - Each request is authenticated before its path is read, so a stranger gets the same response everywhere.
+//! - A stranger gets only what `browser::serve_public` lists, and the same refusal on every other path.
 //! - The port serves only the rows of `ENDPOINTS` and `ROUTES`.
 //! - A response or an upgraded connection ends when the rights under which it began change (`open_request.rs`).
 //! - While the port is off, no socket and no timer exists.
@@ -16,12 +16,14 @@ mod dispatch;
 mod limits;
 mod open_request;
 mod request;
-#[allow(dead_code)]
 mod websocket;
 
+mod browser;
 pub(super) mod containers;
 pub(super) mod routes;
 mod system;
+
+pub use browser::files::WebFile;
 
 use super::Context;
 use std::sync::Arc;
@@ -32,11 +34,22 @@ pub struct Port {
     context: Arc<Context>,
     limits: Arc<limits::Limits>,
     watchdog: open_request::Watchdog,
+    web_files: &'static [WebFile],
 }
 
 impl Port {
     #[must_use]
     pub fn new(context: Context) -> Self {
-        Self { watchdog: open_request::Watchdog::new(context.store.clone()), limits: Arc::default(), context: Arc::new(context) }
+        Self {
+            watchdog: open_request::Watchdog::new(context.store.clone()),
+            limits: Arc::default(),
+            context: Arc::new(context),
+            web_files: &[],
+        }
+    }
+
+    #[must_use]
+    pub fn with_web_files(self, web_files: &'static [WebFile]) -> Self {
+        Self { web_files, ..self }
     }
 }

@@ -4,7 +4,7 @@ use super::limits::Share;
 use crate::{
     api::{ApiError, status::ApiResult},
     quota::guard_bytes,
-    store::Store,
+    store::{Leadership, Store},
 };
 use axum::body::Body;
 use futures_util::{StreamExt as _, stream};
@@ -26,6 +26,9 @@ const CLOSE_DELAY: Duration = Duration::from_millis(250);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Without a quorum this manager would not learn of a revocation. An election is much shorter.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
+/// Strangers can ask for the quorum, and cause one read in this time.
+const HEALTH_AGE_MAX: Duration = Duration::from_millis(250);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Links a connection with its requests.
 #[derive(Clone, Default)]
@@ -126,6 +129,11 @@ impl Watchdog {
         }));
     }
 
+    pub(super) async fn has_quorum(&self) -> bool {
+        let knows_leader = !matches!(*self.store.leadership().borrow(), Leadership::None);
+        knows_leader && timeout(HEALTH_TIMEOUT, Box::pin(self.confirm_quorum(HEALTH_AGE_MAX))).await.is_ok()
+    }
+
     async fn wait_for_change(&self, subject: Subject, principal: &Principal) {
         let state_rx = self.store.watch_state();
         while Principal::of(&state_rx.borrow(), subject, crate::now()).as_ref() == Ok(principal) {
@@ -136,16 +144,16 @@ impl Watchdog {
     async fn wait_for_quorum_loss(&self) {
         loop {
             sleep(QUORUM_CHECK_INTERVAL).await;
-            if timeout(QUORUM_TIMEOUT, self.confirm_quorum()).await.is_err() {
+            if timeout(QUORUM_TIMEOUT, self.confirm_quorum(QUORUM_CHECK_INTERVAL)).await.is_err() {
                 return;
             }
         }
     }
 
     /// One read serves all open requests.
-    async fn confirm_quorum(&self) {
+    async fn confirm_quorum(&self, age_max: Duration) {
         let mut confirmed_at = self.confirmed_at.lock().await;
-        while confirmed_at.elapsed() >= QUORUM_CHECK_INTERVAL {
+        while confirmed_at.elapsed() >= age_max {
             match timeout(QUORUM_CHECK_INTERVAL, self.store.linearizable()).await {
                 Ok(Ok(_)) => *confirmed_at = Instant::now(),
                 _ => sleep(CHECK_INTERVAL).await,

@@ -1,6 +1,6 @@
 //! Holds what a handler of `ROUTES` knows of its request.
 
-use super::open_request::OpenRequest;
+use super::open_request::{OpenRequest, Watchdog};
 use crate::api::{Context, audit};
 use axum::body::Body;
 use http::Request;
@@ -24,6 +24,7 @@ pub(super) struct PortRequest {
     /// The request without its token. The handler must limit the body.
     pub(super) http: Request<Body>,
     pub(super) open: OpenRequest,
+    pub(super) watchdog: Watchdog,
 }
 
 impl PortRequest {

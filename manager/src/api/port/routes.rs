@@ -2,7 +2,8 @@
 
 use super::{
     authentication::LOGIN_ACTION,
-    containers::{describe, distribution, exec, relay},
+    browser::session::{self, SESSION_PATH},
+    containers::{describe, distribution, exec, relay, terminal},
     request::PortRequest,
     system,
 };
@@ -17,6 +18,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("GET", "/version", "version", Right::Read, |call| system::version(call).boxed()).without_leader(),
     route("GET", "/info", "info", Right::Read, |call| system::info(call).boxed()),
     route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()),
+    route("GET", SESSION_PATH, "session.inspect", Right::Read, |call| session::inspect(call).boxed()).without_leader(),
     route("GET", "/networks/none", "network.inspect", Right::Read, |_| system::engine_network("none").boxed()),
     route("GET", "/networks/host", "network.inspect", Right::Read, |_| system::engine_network("host").boxed()),
     route("GET", "/networks/bridge", "network.inspect", Right::Read, |_| system::engine_network("bridge").boxed()),
@@ -30,6 +32,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("PUT", "/containers/{id}/archive", "task.copy-to", Right::Exec, |call| relay::archive(call).boxed()),
     route("POST", "/containers/{id}/exec", "task.exec", Right::Exec, |call| exec::create(call).boxed()),
     route("POST", "/exec/{id}/start", "task.exec", Right::Exec, |call| exec::start(call).boxed()),
+    route("GET", "/exec/{id}/ws", "task.exec", Right::Exec, |call| terminal::start(call).boxed()),
     route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed()),
     route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed()),
     route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed()),

@@ -26,10 +26,16 @@ pub(super) fn add_server_headers(response: &mut Response) {
     for (name, value) in constants.into_iter().chain(challenge) {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
+    // Only the files of the web UI have other values.
+    for (name, value) in
+        [(header::CACHE_CONTROL, "no-store"), (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'; sandbox")]
+    {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
 }
 
 pub(super) async fn ping() -> ApiResult {
-    Ok(([("swarm", "active/manager"), ("docker-experimental", "false")], [(header::CACHE_CONTROL, "no-store")], "OK").into_response())
+    Ok(([("swarm", "active/manager"), ("docker-experimental", "false")], "OK").into_response())
 }
 
 pub(super) async fn version(request: PortRequest) -> ApiResult {

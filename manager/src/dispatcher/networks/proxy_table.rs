@@ -2,7 +2,7 @@
 //!
 //! The maps are persistent, so a session finds its difference in the time of the changes.
 
-use crate::proxy::{affects_certificates, changes_restriction, compile_routes, pending_challenges, runs_on, served_certificates};
+use crate::proxy::{affects_certificates, changes_restriction, compile_routes, pending_challenges, runs_on, served_certificates, web_ui};
 use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedTask, patch_map};
-use swarm_routing::Route;
+use swarm_routing::{ManagerPorts, Route};
 use swarm_state::{Attachment, Event, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
 
@@ -22,6 +22,7 @@ pub(crate) static PROXY_NETWORK: LazyLock<NetworkId> = LazyLock::new(|| NetworkI
 pub(crate) struct ProxyTable {
     config: ProxyConfig,
     routes: Arc<[Route]>,
+    web_ui: Option<Arc<(String, ManagerPorts)>>,
     /// The routed ports of each service.
     ports: Arc<BTreeMap<ServiceId, BTreeSet<u16>>>,
 }
@@ -31,7 +32,10 @@ impl ProxyTable {
     pub(super) fn after(&self, state: &State, events: &[Event]) -> Option<Self> {
         let Some(spec) = state.proxy() else { return self.config.spec.enabled.then(Self::default) };
         let mut table = self.clone();
-        let changes_routes = *self.config.spec != *spec || events.iter().any(|event| changes_template(event) || changes_restriction(event));
+        table.web_ui = web_ui(state).map(Arc::new);
+        let changes_routes = table.web_ui != self.web_ui
+            || *self.config.spec != *spec
+            || events.iter().any(|event| changes_template(event) || changes_restriction(event));
         if changes_routes {
             table.config.spec = Arc::new(spec.clone());
             table.update_routes(state);

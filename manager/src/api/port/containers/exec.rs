@@ -85,7 +85,7 @@ pub(in crate::api::port) async fn start(mut call: PortRequest) -> ApiResult {
     Ok(response)
 }
 
-fn add_upgrade(headers: &mut HeaderMap) {
+pub(super) fn add_upgrade(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("tcp"));
 }
@@ -111,7 +111,7 @@ pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
 }
 
 /// Returns the container of the exec, and the path of the operation on its node.
-fn find_exec<'a>(view: &'a View, subject: Subject, id: &str, operation: &str) -> ApiResult<(TaskContainer<'a>, String)> {
+pub(super) fn find_exec<'a>(view: &'a View, subject: Subject, id: &str, operation: &str) -> ApiResult<(TaskContainer<'a>, String)> {
     let exec = ExecId::verify(id, signing_secret(view)?, subject).and_then(|ExecId { engine_id, task }| {
         Some((TaskContainer::of(view, view.state.task(task)?)?, format!("/exec/{engine_id}/{operation}")))
     });

@@ -9,6 +9,7 @@ pub(super) mod describe;
 pub(super) mod distribution;
 pub(super) mod exec;
 pub(super) mod relay;
+pub(super) mod terminal;
 
 mod exec_id;
 mod node_request;

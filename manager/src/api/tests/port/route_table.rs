@@ -15,6 +15,11 @@ const EXPECTATIONS: &str = "
     GET /version viewer 200 200
     GET /info viewer 200 200
     POST /swarm/login viewer 200 200
+    POST /swarm/login-links viewer 400 400
+    POST /swarm/sessions/create none 403 403
+    GET /swarm/session viewer 200 200
+    DELETE /swarm/session viewer 204 204
+    DELETE /swarm/sessions viewer 204 204
     GET /swarm root 200 403
     GET /swarm/unlockkey root 200 403
     GET /swarm/networks/diagnose root 200 403
@@ -55,6 +60,7 @@ const EXPECTATIONS: &str = "
     PUT /containers/{id}/archive operator 503 404
     POST /containers/{id}/exec operator 503 404
     POST /exec/{id}/start operator 404 404
+    GET /exec/{id}/ws operator 404 404
     POST /exec/{id}/resize operator 404 404
     GET /exec/{id}/json operator 404 404
     POST /auth deployer 503 503
