@@ -23,6 +23,7 @@ case " $* " in *" proxy "*)
 	;;
 esac
 
+sh scripts/web.sh
 cargo build --release --locked --workspace
 
 # usage: build_baseline DIRECTORY. Builds the manager that the curve compares with, with the same profile as this tree.

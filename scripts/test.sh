@@ -50,6 +50,7 @@ everything() {
 }
 
 build() {
+	sh scripts/web.sh || return
 	# Always builds the whole workspace with tests. Different features would compile shared crates twice.
 	cargo build --profile test --workspace --locked --bins --tests || return
 	[ ! "$only" ] || return 0

@@ -9,6 +9,7 @@ mod one_host;
 mod operations;
 mod proxy;
 mod services;
+mod web;
 
 use std::process::ExitCode;
 
@@ -18,6 +19,7 @@ fn main() -> ExitCode {
         compatibility::conformance::scenarios,
         proxy::scenarios,
         access::scenarios,
+        web::scenarios,
         membership::autolock_and_ca::scenarios,
         operations::recovery::scenarios,
         membership::roles::scenarios,
