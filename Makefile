@@ -28,7 +28,7 @@ chaos: setup ## Inject random faults into five hosts under write load and check 
 fuzz: ## Fuzz the parsers of untrusted input; TARGET=dns runs one, MINUTES=5 each; needs cargo-fuzz
 	@sh scripts/fuzz.sh "$(TARGET)" "$(MINUTES)"
 
-demo: setup ## Start a swarm on this machine and call a service through the routing mesh
+demo: setup ## Start three managers and an example on this machine, and print a login link for the web UI
 	@sh examples/demo/up.sh
 
 demo-down: ## Remove everything that `make demo` started

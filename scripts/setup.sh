@@ -40,6 +40,7 @@ hostname hostname
 git git
 age age
 jq jq
+socat socat
 pebble pebble
 zstd zstd
 "

@@ -1,123 +1,22 @@
 #!/bin/sh
-# Removes the demo's services, swarm and agent, and dockerd if the demo started it. The script is idempotent and also cleans up
-# after a failed demo.
+# Removes everything that up.sh started. The script is idempotent and also cleans up after a failed demo.
 set -eu
 . "$(dirname "$0")/lib.sh"
+. "$here/one_node.sh"
 become_root
 
-remove_client
 if [ ! -d "$demo_dir" ]; then
 	say "nothing to remove"
 	exit 0
 fi
-
-own_engine=unix://$demo_dir/docker.sock
-engine_is_up() { [ -f "$demo_dir/engine" ] && engine version >/dev/null 2>&1; }
-# Lists the containers of the demo's tasks. An existing engine may run others.
-demo_containers() {
-	for id in $(engine ps --all --quiet --filter label=com.docker.swarm.node.id); do
-		name=$(engine inspect --format '{{index .Config.Labels "com.docker.swarm.node.id"}}' "$id")
-		if [ "$name" = "$node_id" ]; then echo "$id"; fi
-	done
-}
-
-# dockerd leaves its bridge and its firewall rules behind when it stops.
-restore_network() {
-	[ -f "$demo_dir/network-before" ] || return 0
-	read -r forwarding policy <"$demo_dir/network-before"
-	for table in filter nat; do
-		# Rules go first, because a chain cannot be deleted while a rule refers to it.
-		iptables-save -t "$table" | sed -n '/DOCKER\|docker0/s/^-A //p' | while read -r rule; do
-			# shellcheck disable=SC2086 # A rule is several arguments, none of them quoted.
-			iptables -t "$table" -D $rule
-		done
-		iptables-save -t "$table" | sed -n 's/^:\(DOCKER[^ ]*\) .*/\1/p' | while read -r chain; do
-			iptables -t "$table" -X "$chain"
-		done
-	done
-	iptables -P FORWARD "$policy"
-	echo "$forwarding" >/proc/sys/net/ipv4/ip_forward
-	ip link del docker0 2>/dev/null || true
-}
-
-# Computes the prefix of an agent's kernel objects, as crates/dataplane does.
-prefix_of() {
-	hash=2166136261
-	rest=$1
-	while [ -n "$rest" ]; do
-		first=${rest%"${rest#?}"}
-		rest=${rest#?}
-		hash=$(((hash ^ $(printf '%d' "'$first")) * 16777619 & 4294967295))
-	done
-	printf 'sw%06x' $((hash & 16777215))
-}
-
-# Removes the networks that a killed agent left behind.
-remove_networks() {
-	prefix=$(prefix_of "$demo_dir/agent")
-	for pinned in /run/netns/"$prefix"-*; do
-		[ -e "$pinned" ] || continue
-		name=${pinned#/run/netns/}
-		ip -n "$name" link del vx0 2>/dev/null || true
-		ip netns del "$name"
-	done
-	for device in "${prefix}up" "${prefix}in"; do
-		ip link del "$device" 2>/dev/null || true
-		for direction in -i -o; do
-			iptables -w -D FORWARD "$direction" "$device" -j ACCEPT 2>/dev/null || true
-		done
-	done
-	for table in "$prefix" "$prefix-isolation"; do
-		nft delete table ip "$table" 2>/dev/null || true
-	done
-	if engine_is_up; then
-		for id in $(engine network ls --quiet --filter "driver=$prefix"); do
-			engine network rm "$id" >/dev/null 2>&1 || true
-		done
-	fi
-	rm -f "/run/docker/plugins/$prefix.sock"
-}
-
-if running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
-	node_id=$(curl --silent --unix-socket "$demo_dir/swarm.sock" http://localhost/info |
-		sed -n 's/.*"NodeID":"\([a-z0-9]*\)".*/\1/p')
-	if [ -n "$node_id" ]; then
-		services=$("$bin/swarm" service ls --quiet 2>/dev/null || true)
-		if [ -n "$services" ]; then
-			say "removing services"
-			# shellcheck disable=SC2086 # One argument for each service.
-			"$bin/swarm" service rm $services >/dev/null
-			no_containers() { [ -z "$(demo_containers)" ]; }
-			wait_for "end of the services" 60 no_containers || true
-		fi
-		say "leaving the swarm"
-		"$bin/swarm" leave --force >/dev/null || true
-		# Removes the containers that a broken demo left behind.
-		if engine_is_up; then
-			for id in $(demo_containers); do engine rm --force "$id" >/dev/null; done
-		fi
-	fi
-	stop_process "$demo_dir/agent.pid" "$demo_dir/agent" swarm-agent
-fi
-# The manager outlives its agent by design, so it still runs if leaving failed.
-for cmdline in /proc/[0-9]*/cmdline; do
-	if { tr '\0' '\n' <"$cmdline"; } 2>/dev/null | grep -q "^$demo_dir/agent"; then
-		pid=${cmdline#/proc/}
-		kill -9 "${pid%/cmdline}" 2>/dev/null || true
-	fi
-done
-
-remove_networks
-if engine_is_up; then
-	engine image rm --force "$image" >/dev/null 2>&1 || true
-fi
-if [ -f "$demo_dir/engine" ] && [ "$(cat "$demo_dir/engine")" = "$own_engine" ]; then
-	stop_process "$demo_dir/dockerd.pid" "$demo_dir/docker" dockerd
-	restore_network
-	# A killed dockerd leaves its mounts behind.
-	sed -n "s|^[^ ]* \($demo_dir/[^ ]*\) .*|\1|p" /proc/mounts | sort -r | while read -r mounted; do
-		umount --lazy "$mounted"
-	done
+rm -f "$demo_dir/ready"
+stop_process "$demo_dir/visitors.pid" "https://shop.localhost:$port" "the visitors"
+stop_process "$demo_dir/balancer.pid" "-lp$SWARM_BED_LABEL" "the load balancer"
+if [ -f "$demo_dir/engine" ]; then
+	remove_one_node
+elif [ -x "$demo_dir/testbed" ]; then
+	say "removing the hosts"
+	"$demo_dir/testbed" down >/dev/null
 fi
 rm -rf --one-file-system "$demo_dir"
 say "everything is removed"

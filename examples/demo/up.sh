@@ -1,134 +1,148 @@
 #!/bin/sh
-# Starts a single-node swarm with a service behind the routing mesh, and sends it requests from a separate network namespace. The
-# script is idempotent. `make demo-down` removes the demo.
+# Starts three managers and a shop on this machine, and prints a login link for the web UI. README.md describes the settings.
 set -eu
 . "$(dirname "$0")/lib.sh"
+. "$here/one_node.sh"
 
 # The build runs as the calling user, before the script becomes root.
-if [ "${SWARM_DEMO_BUILT:-}" != yes ]; then
+build() {
 	say "building"
+	sh scripts/web.sh
+	SWARM_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug
 	# The first build is faster without incremental compilation.
-	[ -d "${CARGO_TARGET_DIR:-$root/target}/debug/incremental" ] || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-	(cd "$root" && cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy)
-	if [ "$(id -u)" -ne 0 ]; then
-		exec sudo --preserve-env=CARGO_TARGET_DIR,SWARM_DEMO_DIR SWARM_DEMO_BUILT=yes sh "$0"
-	fi
-fi
-mkdir -p "$demo_dir"
+	[ -d "$SWARM_BIN_DIR/incremental" ] || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
+	cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy --package swarm-testkit
+}
 
-# Uses a running dockerd, or starts one with its data in the demo directory.
-if [ ! -f "$demo_dir/engine" ] && docker --host unix:///var/run/docker.sock version >/dev/null 2>&1; then
-	echo unix:///var/run/docker.sock >"$demo_dir/engine"
-	say "using the dockerd that runs here"
-fi
-own_engine=unix://$demo_dir/docker.sock
-if [ ! -f "$demo_dir/engine" ] || [ "$(cat "$demo_dir/engine")" = "$own_engine" ]; then
-	echo "$own_engine" >"$demo_dir/engine"
-	if ! running_pid "$demo_dir/dockerd.pid" "$demo_dir/docker" >/dev/null; then
-		say "starting dockerd"
-		# Saves the settings that dockerd changes and never restores, unless another dockerd has already changed them.
-		if [ ! -e /sys/class/net/docker0 ] && [ ! -f "$demo_dir/network-before" ]; then
-			policy=$(iptables -S FORWARD | sed -n 's/^-P FORWARD //p')
-			echo "$(cat /proc/sys/net/ipv4/ip_forward) $policy" >"$demo_dir/network-before"
-		fi
-		start_process dockerd dockerd --host "$own_engine" --data-root "$demo_dir/docker" \
-			--exec-root "$demo_dir/docker-run" --pidfile "$demo_dir/docker-run.pid"
-	fi
-	wait_for "a response from dockerd" 60 engine version
-fi
+# Prints a swarm command and runs it. Arguments: host, arguments of swarm.
+show() {
+	(
+		host=$1
+		shift
+		printf '\n%s$ swarm %s\n' "$host" "$*"
+	)
+	swarm_on "$@"
+}
 
-# Builds the image without a registry: busybox and one page.
-if ! engine image inspect "$image" >/dev/null 2>&1; then
-	say "building the image $image"
-	files=$(mktemp -d)
-	trap 'rm -rf "$files"' EXIT
-	mkdir -p "$files/bin" "$files/tmp" "$files/www/cgi-bin"
+start_three_hosts() {
+	say "creating three hosts from namespaces, each with its own dockerd"
+	# The copy can still remove the hosts after `cargo clean`.
+	cp "$bin/testbed" "$demo_dir/testbed" || exit
+	if ! "$demo_dir/testbed" up 3 >/dev/null; then
+		"$demo_dir/testbed" down >/dev/null || exit
+		say "this machine cannot run three hosts, so the demo has one node"
+		return 1
+	fi
+	ln -s "$("$demo_dir/testbed" list | sed 's/^[^ ]* *//')" "$bed"
+	start_process balancer socat "-lp$SWARM_BED_LABEL" "TCP-LISTEN:$port,bind=127.0.0.1,reuseaddr,nodelay,fork,max-children=200" \
+		"EXEC:sh examples/demo/forward.sh,nofork"
+}
+
+form_cluster() {
+	if ! has_three_hosts; then
+		show h1 init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:2377
+		return
+	fi
+	show h1 init --advertise-addr "$(address_of h1)"
+	show h1 join-token manager
+	token=$(swarm join-token --quiet manager)
+	for host in h2 h3; do
+		show "$host" join --token "$token" "$(address_of h1):2377"
+	done
+}
+
+# The images need no registry: they consist of busybox and the scripts in shop/image.
+load_images() {
+	say "building the images"
+	files=$demo_dir/image
+	cp -R "$here/shop/image" "$files"
+	mkdir "$files/tmp"
 	cp "$(command -v busybox)" "$files/bin/busybox"
-	for name in sh httpd hostname; do ln -s busybox "$files/bin/$name"; done
-	cat >"$files/bin/web" <<'WEB'
-#!/bin/sh
-trap 'exit 0' TERM INT
-httpd -f -p 8080 -h /www &
-wait $!
-WEB
-	cat >"$files/www/cgi-bin/index.cgi" <<'CGI'
-#!/bin/sh
-client=${REMOTE_ADDR#[}
-client=${client%]}
-printf 'Content-Type: text/plain\r\n\r\nHello %s, from task %s in container %s\n' "${client#::ffff:}" "$TASK" "$(hostname)"
-CGI
-	chmod 755 "$files/bin/web" "$files/www/cgi-bin/index.cgi"
-	tar -C "$files" -c . | engine import --change 'ENTRYPOINT ["web"]' --change 'EXPOSE 8080' - "$image" >/dev/null
-fi
-
-if ! running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
-	say "starting swarm-agent"
-	start_process agent "$bin/swarm-agent" --state-dir "$demo_dir/agent" --host "$DOCKER_HOST" \
-		--docker-host "$(cat "$demo_dir/engine")" --manager-bin "$bin/swarm-manager"
-fi
-agent_responds() {
-	running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null &&
-		curl --silent --fail --unix-socket "$demo_dir/swarm.sock" http://localhost/_ping
-}
-wait_for "a response from swarm-agent" 30 agent_responds || {
-	tail -n 20 "$demo_dir/agent.log" >&2
-	exit 1
+	for applet in $(busybox --list | grep -vx busybox); do ln -s busybox "$files/bin/$applet"; done
+	for image in $images; do
+		name=${image#*/}
+		tar -C "$files" -c . | engine h1 import --change "CMD [\"shop\", \"${name%:*}\"]" --change "ENV VERSION=${name#*:}" - "$image" >/dev/null
+	done
+	for host in $(connected_hosts | sed 1d); do
+		# shellcheck disable=SC2086 # One argument for each image.
+		engine h1 save $images | engine "$host" load >/dev/null
+	done
 }
 
-# The manager listens only on loopback. Only the service's port is open to the network.
-if ! "$bin/swarm" node ls >/dev/null 2>&1; then
-	say "swarm init"
-	"$bin/swarm" init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:2377
-fi
-
-if ! "$bin/swarm" service inspect web >/dev/null 2>&1; then
-	say "swarm service create --name web --replicas 3 --publish $port:8080 … $image"
-	"$bin/swarm" service create --quiet --no-resolve-image --name web --replicas 3 --env 'TASK={{.Task.Name}}' \
-		--publish "$port:8080" "$image"
-fi
-
-# The external client is a network namespace with its own address, connected by a veth pair.
-if ! ip -n "$client" route get "$machine_address" 2>/dev/null | grep -q " dev eth0 src $client_address "; then
-	say "creating a client with the address $client_address"
-	remove_client
-	used=$(ip -4 route show root "$client_network"; ip -4 route show match "$client_network" | sed '/^default/d')
-	[ -z "$used" ] || fail "the demo's client needs $client_network, which is already in use: $used"
-	ip netns add "$client"
-	ip link add "$client" type veth peer name eth0 netns "$client"
-	ip addr add "$machine_address/30" dev "$client"
-	ip link set "$client" up
-	ip -n "$client" addr add "$client_address/30" dev eth0
-	ip -n "$client" link set eth0 up
-fi
-
-request() { ip netns exec "$client" curl --silent --fail --max-time 2 "http://$machine_address:$port/"; }
-all_tasks_respond() { [ "$(for _ in 1 2 3 4 5 6; do request; done | sort -u | wc -l)" -eq 3 ]; }
-say "waiting for responses from three tasks to $client_address, a client at http://$machine_address:$port/"
-wait_for "responses from the service" 60 all_tasks_respond || {
-	"$bin/swarm" service ps --no-trunc web >&2
-	exit 1
+deploy() {
+	show h1 update --api=on --ui-host swarm.localhost --proxy=on --proxy-https-port "$port" --proxy-http-port "$((port + 1))"
+	show h1 node update --label-add storage=ssd "$(connected_hosts | tail -n 1)"
+	openssl rand -hex 16 | show h1 secret create db-password -
+	show h1 stack deploy --detach --resolve-image never --compose-file examples/demo/shop/stack.yml shop
+	show h1 service create --detach --no-resolve-image --name preview --route preview.localhost:8080 shop.example/web:2
+	wait_for "the start of all tasks" 240 all_tasks_run || {
+		swarm stack ps --no-trunc shop >&2
+		exit 1
+	}
+	swarm route ca >"$demo_dir/ca.pem"
+	wait_for "a response from the shop" 90 request "https://shop.localhost:$port/"
+	start_process visitors sh "$here/visitors.sh" "https://shop.localhost:$port"
 }
-for _ in 1 2 3; do request; done
-say "and to this machine, at http://localhost:$port/"
-curl --silent --fail --max-time 2 "http://localhost:$port/"
 
-cat <<EOF
+all_tasks_run() {
+	replicas=$(swarm service ls --format '{{.Replicas}}') && ! echo "$replicas" | grep -qv '^\([1-9][0-9]*\)/\1$'
+}
 
-The swarm runs. For this shell:
+is_running() {
+	[ -f "$demo_dir/ready" ] && running_pid "$demo_dir/visitors.pid" "https://shop.localhost:$port" >/dev/null
+}
 
-  export PATH=$bin:\$PATH DOCKER_HOST=$DOCKER_HOST
+print_summary() {
+	link=$(swarm ui 2>"$demo_dir/link.log") || fail "$(cat "$demo_dir/link.log")"
+	demo=${SWARM_DEMO_PORT:+SWARM_DEMO_PORT=$port }examples/demo
+	cat <<EOF
 
-Then try, with \`swarm\` or with \`docker\`, which both talk to the swarm now:
+The shop runs at https://shop.localhost:$port/. \`make demo-down\` removes everything.
+The cluster signs its own certificates, so your browser will warn about them.
+If the browser is on another machine, first run there: ssh -L $port:127.0.0.1:$port $(hostname)
 
-  swarm service ps web                       its tasks, on this node
-  curl localhost:$port                        one of them, the next one each time
-  ip netns exec $client curl $machine_address:$port   as the client
-  docker kill \$(docker ps -lq --filter label=com.docker.swarm.service.name=web)
-  swarm service ps web                       the killed task and its replacement
-  swarm service update --env-add COLOR=blue web
-  swarm service create --name more --replicas 5 $image
-  docker service ls
-  docker node ls
+Log in to the web UI. The link works once, within five minutes; \`$demo/swarm ui\` prints another.
 
-\`make demo-down\` stops and removes all of it.
+  $link
+
+Open the cluster map, and try:
+
 EOF
+	if has_three_hosts; then
+		echo "  Cut the leader off   $demo/leader cut-off"
+		echo "    and reconnect it   $demo/leader reconnect"
+		node=h2
+	else
+		echo "  Scale a service      $demo/swarm service scale shop_worker=5"
+		node=h1
+	fi
+	echo "  Drain a node         $demo/swarm node update --availability drain $node"
+	echo "    and use it again   $demo/swarm node update --availability active $node"
+	echo "  Roll an update       $demo/swarm service update --no-resolve-image --image shop.example/web:2 shop_web"
+}
+
+cd "$here/../.."
+[ -n "${SWARM_BIN_DIR:-}" ] || build
+SWARM_BIN_DIR=$(cd "$SWARM_BIN_DIR" && pwd -P)
+export SWARM_BIN_DIR
+become_root
+
+if is_running; then
+	say "the demo already runs; to start afresh, run \`make demo-down\` first"
+	if has_three_hosts; then sh "$here/leader" reconnect; fi
+else
+	[ ! -d "$demo_dir" ] || sh "$here/down.sh"
+	[ -z "$(ss --no-header --listening --tcp "sport = $port")" ] || fail "port $port is in use; choose another with SWARM_DEMO_PORT"
+	mkdir "$demo_dir"
+	ln -s "$SWARM_BIN_DIR" "$bin"
+	if [ "${SWARM_DEMO_NODES:-3}" = 1 ] || ! start_three_hosts; then start_one_node; fi
+	load_images
+	form_cluster
+	deploy
+	: >"$demo_dir/ready"
+fi
+wait_for "a response from the web UI" 90 request "https://swarm.localhost:$port/ui/"
+wait_for "a response from the leader" 90 swarm node ls
+show h1 node ls
+show h1 service ls
+print_summary

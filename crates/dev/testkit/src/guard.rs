@@ -16,7 +16,7 @@ const GUARD_SCRIPT: &str = include_str!("scripts/guard.sh");
 
 /// Every process of a testbed has this variable, set to the testbed's directory. The sweep finds the processes by it.
 pub(crate) const TESTBED_VARIABLE: &str = "SWARM_BED";
-/// This file marks the directory of a persistent testbed.
+/// This file marks the directory of a persistent testbed, and holds its label.
 pub(crate) const PERSISTENT_MARKER: &str = "kept";
 
 /// A process that removes the testbed when this value is dropped or the test process exits.

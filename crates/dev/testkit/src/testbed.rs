@@ -128,7 +128,7 @@ impl Testbed {
         fs::create_dir(&dir)?;
         fs::write(dir.join("name"), &name)?;
         let guard = if persistent {
-            fs::write(dir.join(PERSISTENT_MARKER), "")?;
+            fs::write(dir.join(PERSISTENT_MARKER), label())?;
             None
         } else {
             Some(Guard::start(&dir)?)
@@ -188,11 +188,11 @@ pub struct PersistentTestbed {
 }
 
 impl PersistentTestbed {
-    /// Returns all persistent testbeds of this machine, ordered by number.
+    /// Returns the persistent testbeds with the label of this process, ordered by number.
     pub fn all() -> Result<Vec<Self>> {
         let mut found = Vec::new();
         for dir in testbed_dirs()? {
-            if dir.join(PERSISTENT_MARKER).exists() {
+            if fs::read_to_string(dir.join(PERSISTENT_MARKER)).is_ok_and(|stored| stored == label()) {
                 let name = fs::read_to_string(dir.join("name"))?;
                 found.push(Self { dir, name });
             }
@@ -228,6 +228,11 @@ impl PersistentTestbed {
         ensure!(std::env::var_os(TESTBED_VARIABLE).is_none(), "this shell is in a test host: leave it first");
         guard::sweep(&self.dir)
     }
+}
+
+/// Keeps the hosts of the demo apart from those of manual experiments.
+fn label() -> String {
+    std::env::var("SWARM_BED_LABEL").unwrap_or_default()
 }
 
 /// Removes the testbeds that crashed tests left behind, and returns their names. Active and persistent testbeds stay.

@@ -13,7 +13,9 @@ up [HOSTS]   create hosts (default 3), each with its own dockerd, and an agent o
 shell [hN]   a root shell on a host (default h1); `swarm` and `docker` there talk to its agent
 list         list the testbeds
 down         remove the testbeds created by `up`
-clean        remove what crashed test runs left behind";
+clean        remove what crashed test runs left behind
+
+`up` labels a testbed with $SWARM_BED_LABEL. `shell`, `list` and `down` see only that label.";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
