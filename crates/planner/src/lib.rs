@@ -50,8 +50,10 @@ pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_co
 pub use defaults::{insert_defaults, normalized};
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
+pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable};
+pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
-pub use waiting::{is_restart, waiting_reason};
+pub use waiting::{SLOW_START, is_restart, is_slow_start, waiting_reason};

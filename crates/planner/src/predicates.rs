@@ -8,7 +8,7 @@ use swarm_types::{Availability, NodeState, TaskState};
 pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
 
 /// Whether the desired state is before `shutdown`, regardless of the observed state. Job tasks have the desired state `complete`.
-pub(crate) fn is_desired(task: &Task) -> bool {
+pub fn is_desired(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
 
@@ -34,17 +34,17 @@ pub(crate) fn task_to_replace<'t>(tasks: &'t [Arc<Task>], task: &Task) -> Option
 }
 
 /// Whether the task is assigned to a node and has not ended.
-pub(crate) fn is_on_node(task: &Task) -> bool {
+pub fn is_on_node(task: &Task) -> bool {
     task.node_id.is_some() && TaskState::Assigned <= task.status.state && !task.status.state.is_terminal()
 }
 
 /// Whether the scheduler found no node or no address for the task.
-pub(crate) fn is_unschedulable(task: &Task) -> bool {
+pub fn is_unschedulable(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }
 
 /// Whether the task completed, failed or was rejected, as opposed to being shut down or orphaned.
-pub(crate) fn ended_by_itself(task: &Task) -> bool {
+pub fn ended_by_itself(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 

@@ -1,11 +1,21 @@
-//! Classifies waiting and restarted tasks for the metrics.
+//! Classifies waiting and restarted tasks for the metrics, the doctor and the web UI.
 
 use crate::{
     predicates::{ended_by_itself, is_desired, is_unschedulable},
     scheduler::filters::Filter,
 };
+use std::time::Duration;
 use swarm_state::Task;
 use swarm_types::{TaskState, Timestamp};
+
+/// A task without an error counts as waiting after this time in one state.
+pub const SLOW_START: Duration = Duration::from_secs(60);
+
+/// Whether a start takes too long. A task in its desired state waits on purpose, for a restart delay or an update.
+#[must_use]
+pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
+    task.status.state < TaskState::Running && task.status.state != task.desired_state && now.since(task.updated_at) > SLOW_START
+}
 
 /// Returns one of a fixed set of words for a task that should run and does not yet.
 #[must_use]

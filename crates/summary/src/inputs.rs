@@ -1,5 +1,6 @@
 //! Defines the data that the manager passes to every summary.
 
+use crate::Tally;
 use serde::Serialize;
 use swarm_access::View;
 use swarm_state::IdMap;
@@ -9,6 +10,17 @@ pub struct Inputs<'a> {
     pub view: &'a View,
     pub now: Timestamp,
     pub usage: &'a LatestUsage,
+    /// It must come from a view with the same state and the same rights.
+    pub tally: &'a Tally,
+    pub managers: &'a [ManagerState],
+}
+
+/// A member of Raft, as the leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ManagerState {
+    pub node: NodeId,
+    pub is_leader: bool,
+    pub is_reachable: bool,
 }
 
 /// The recent samples of the whole cluster. An object without one has no entry.
@@ -25,6 +37,17 @@ pub struct Usage {
     pub nano_cpus: u64,
     #[serde(rename = "Memory")]
     pub memory_bytes: u64,
+}
+
+impl Usage {
+    /// Returns the value for the sort keys `cpu` and `memory`, and zero for all others.
+    pub(crate) fn rank(usage: Option<Self>, sort_key: &str) -> u64 {
+        match (usage, sort_key) {
+            (Some(usage), "cpu") => usage.nano_cpus,
+            (Some(usage), "memory") => usage.memory_bytes,
+            _ => 0,
+        }
+    }
 }
 
 /// Saturates, because a node may report any number.

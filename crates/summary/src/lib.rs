@@ -10,6 +10,21 @@ mod inputs;
 mod page;
 mod parameters;
 
-pub use inputs::{Disk, Inputs, LatestUsage, NodeUsage, Usage};
+mod health;
+mod reasons;
+mod tally;
+
+pub mod lists;
+pub mod map;
+pub mod nodes;
+pub mod overview;
+pub mod problems;
+pub mod search;
+pub mod services;
+pub mod stacks;
+pub mod tasks;
+
+pub use inputs::{Disk, Inputs, LatestUsage, ManagerState, NodeUsage, Usage};
 pub use page::{Kind, NaturalOrder, Page, Reference};
 pub use parameters::{Parameters, SummaryError};
+pub use tally::Tally;

@@ -3,6 +3,7 @@
 //! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A task gets a node only after the allocator
 //! has given it its addresses.
 
+pub(crate) mod drain_preview;
 pub(crate) mod filters;
 mod rank;
 mod spread;
@@ -10,6 +11,7 @@ pub(crate) mod standalone;
 pub(crate) mod swaps;
 
 use crate::{
+    accounting::loads::Loads,
     allocator::{addresses::allocate_task_addresses, endpoints::allocate_endpoint},
     defaults::FAILURE_WINDOW,
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
@@ -134,10 +136,10 @@ fn place_tasks(
         let failing = failing_nodes(pass, service, template.spec.id);
         let mut filter_failures = FilterFailures::default();
         pass.loads.sort();
-        let mut nodes = NodeSource::new(&request, pass, failing);
+        let mut nodes = NodeSource::new(&request, pass.loads, failing);
         while let Some((_, task)) = free.peek() {
             let id = task.id;
-            let Some(choice) = nodes.next(&request, pass, &mut filter_failures) else { break };
+            let Some(choice) = nodes.next(&request, pass.loads, &mut filter_failures) else { break };
             let Some((key, task)) = free.next() else { break };
             drop(task); // An unshared task is edited in place.
             assign(pass, service, key, id, choice, ASSIGNED);
@@ -157,23 +159,23 @@ enum NodeSource {
 }
 
 impl NodeSource {
-    fn new(request: &PlacementRequest<'_>, pass: &PlanningPass<'_>, failing: BTreeSet<NodeId>) -> Self {
+    fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
         if request.template.spread.is_empty() {
-            Self::Queue(NodeQueue::new(request, pass.loads, failing))
+            Self::Queue(NodeQueue::new(request, loads, failing))
         } else {
-            Self::Tree(SpreadTree::new(request, pass.loads, &failing))
+            Self::Tree(SpreadTree::new(request, loads, &failing))
         }
     }
 
     fn next(
         &mut self,
         request: &PlacementRequest<'_>,
-        pass: &PlanningPass<'_>,
+        loads: &Loads,
         filter_failures: &mut FilterFailures,
     ) -> Option<NodeChoice> {
         match self {
-            Self::Queue(queue) => queue.next(request, pass.loads, filter_failures),
-            Self::Tree(tree) => tree.next(request, pass.loads, filter_failures),
+            Self::Queue(queue) => queue.next(request, loads, filter_failures),
+            Self::Tree(tree) => tree.next(request, loads, filter_failures),
         }
     }
 }

@@ -1,0 +1,59 @@
+//! Predicts where the tasks of a node go in a drain, with the filters and the ranking of a pass.
+
+use super::{
+    NodeSource,
+    filters::{FilterFailures, PlacementRequest},
+};
+use crate::{
+    accounting::loads::Loads,
+    orchestrator::restart::policy_allows_restart,
+    predicates::{is_draining, is_live},
+    template::Templates,
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{State, Task};
+use swarm_types::{Availability, NodeId};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DrainOutcome {
+    Moves(NodeId),
+    /// The service is global, or its restart policy allows no successor.
+    Stops,
+    /// Holds the text that the pending successor would have.
+    Waits(String),
+}
+
+/// Returns the outcome for each live task on the node that has no successor yet. Recent failures on the other nodes do not count.
+#[must_use]
+pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
+    let mut templates = Templates::default();
+    let mut loads = Loads::default();
+    state.specs().for_each(|spec| templates.insert(spec));
+    for mut node in state.nodes().cloned() {
+        if node.id() == drained {
+            Arc::make_mut(&mut node).api.spec.availability = Availability::Drain;
+        }
+        loads.set_node(node.id(), Some(node));
+    }
+    state.tasks().filter(|task| task.node_id != Some(drained)).for_each(|task| loads.replace(None, Some(task), &templates));
+    let mut tasks: Vec<_> = state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
+    tasks.sort_by_key(|task| (task.service_id, task.slot, task.id));
+    tasks.into_iter().filter_map(|task| Some((&**task, place_successor(state, task, &templates, &mut loads)?))).collect()
+}
+
+fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mut Loads) -> Option<DrainOutcome> {
+    let service = state.service(task.service_id?)?;
+    if task.slot == 0 || !policy_allows_restart(&templates.get(task.spec)?.restart, task) {
+        return Some(DrainOutcome::Stops);
+    }
+    let spec = service.current.template;
+    let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
+    let mut failures = FilterFailures::default();
+    loads.sort();
+    let Some((node, generic)) = NodeSource::new(&request, loads, BTreeSet::new()).next(&request, loads, &mut failures) else {
+        return Some(DrainOutcome::Waits(failures.explain()));
+    };
+    let successor = Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
+    loads.replace(None, Some(&successor), templates);
+    Some(DrainOutcome::Moves(node))
+}

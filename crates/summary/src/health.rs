@@ -1,0 +1,172 @@
+//! Decides the phase of a task, and whether a fault keeps its slot from running.
+
+use serde::Serialize;
+use std::{sync::Arc, time::Duration};
+use swarm_planner::{ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date};
+use swarm_state::{IdMap, State, Task};
+use swarm_types::{NodeId, NodeState, SpecId, TaskState, Timestamp};
+
+/// A task in a crash loop counts as running only after this time, so that its problem does not flicker.
+pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
+/// The planner forgets a failure after the same time.
+const PROBATION_MAX: Duration = Duration::from_secs(300);
+/// One end after a longer run is no crash loop.
+const SHORT_RUN: Duration = Duration::from_secs(60);
+/// A service that exits with code 0 and waits this long for its restart is a periodic job.
+const PERIODIC_DELAY: Duration = Duration::from_secs(30);
+/// A normal update or image transfer may give a task an error for this long.
+const ERROR_GRACE: Duration = Duration::from_secs(10);
+/// The planner stops a task and creates its successor at nearly the same time.
+const SUCCESSION: Duration = Duration::from_secs(1);
+
+/// From the worst to the best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Health {
+    Down,
+    Degraded,
+    Updating,
+    Starting,
+    Healthy,
+    Complete,
+    #[default]
+    Stopped,
+}
+
+/// From the worst to the best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Phase {
+    Failed,
+    Lost,
+    Waiting,
+    Starting,
+    Stopping,
+    Running,
+    Complete,
+    Stopped,
+}
+
+impl Phase {
+    pub(crate) fn of(task: &Task, state: &State) -> Self {
+        let is_node_down = || task.node_id.and_then(|id| state.node(id)).is_none_or(|node| node.api.status.state == NodeState::Down);
+        match task.status.state {
+            TaskState::Failed | TaskState::Rejected => Self::Failed,
+            TaskState::Complete => Self::Complete,
+            TaskState::Orphaned => Self::Lost,
+            TaskState::Shutdown | TaskState::Remove => Self::Stopped,
+            // The planner stops every task of a node that is down.
+            _ if !is_desired(task) && is_on_node(task) && is_node_down() => Self::Lost,
+            _ if !is_desired(task) => Self::Stopping,
+            TaskState::Running => Self::Running,
+            _ if !is_on_node(task) || (task.start_after.is_some() && task.desired_state < TaskState::Running) => Self::Waiting,
+            _ => Self::Starting,
+        }
+    }
+}
+
+/// The number of a slot, or the node of a global service's task.
+pub(crate) type SlotKey = (u64, Option<NodeId>);
+
+pub(crate) fn slot_key(task: &Task) -> SlotKey {
+    (task.slot, task.node_id.filter(|_| task.slot == 0))
+}
+
+/// An ended task keeps its slot if the restart policy allows no successor.
+pub(crate) fn holds_slot(task: &Task) -> bool {
+    is_desired(task) || (!task.replaced && task.desired_state < TaskState::Remove)
+}
+
+/// The first kind explains a service best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FaultKind {
+    NotRestarted,
+    Restarting,
+    Blocked,
+    Slow,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Fault {
+    pub(crate) kind: FaultKind,
+    /// The task whose status explains the fault. For a restart it is the one that ended, if the history still has it.
+    pub(crate) task: Arc<Task>,
+}
+
+impl Fault {
+    /// `task` holds its slot. `ended` is the newest task of that slot that ended by itself.
+    pub(crate) fn find(state: &State, task: &Arc<Task>, ended: Option<&Arc<Task>>, now: Timestamp) -> Option<Self> {
+        let (kind, task) = match task.status.state {
+            // The end of a run in a loop keeps the fault until the successor exists.
+            TaskState::Complete if task.desired_state != TaskState::Running => return None,
+            _ if !is_desired(task) => (FaultKind::NotRestarted, task),
+            TaskState::Failed | TaskState::Rejected => (FaultKind::Restarting, task),
+            _ if is_blocked(state, task, now) => (FaultKind::Blocked, task),
+            _ if is_restarting(task, ended, now) => (FaultKind::Restarting, ended.unwrap_or(task)),
+            _ if is_slow_start(task, now) && task.status.err.is_empty() => (FaultKind::Slow, task),
+            _ => return None,
+        };
+        Some(Self { kind, task: Arc::clone(task) })
+    }
+}
+
+fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {
+    if task.status.state >= TaskState::Running || task.status.err.is_empty() {
+        return false;
+    }
+    // A stopping task may still hold the port or the memory that its successor needs.
+    let predecessor = task.predecessor().and_then(|predecessor| state.task(predecessor.task));
+    let is_certain = is_unschedulable(task) && !task.by_update && predecessor.is_none();
+    is_certain || (now.since(task.created_at) > ERROR_GRACE && predecessor.is_none_or(|old| Phase::of(old, state) != Phase::Stopping))
+}
+
+/// Whether the task repeats one that ended by itself, and has not yet run twice as long as that one.
+fn is_restarting(task: &Task, ended: Option<&Arc<Task>>, now: Timestamp) -> bool {
+    let ended_at = match ended {
+        Some(ended) if ended.status.state == TaskState::Complete && restart_delay(task, ended) >= PERIODIC_DELAY => None,
+        Some(ended) => (ended.spec == task.spec).then_some(ended.updated_at),
+        None => task.failures.last().map(|failure| failure.at),
+    };
+    let Some(ended_at) = ended_at.filter(|at| task.created_at.since(*at) < SUCCESSION) else { return false };
+    let Some(running_since) = task.running_since else { return true };
+    let last_run = ended.and_then(|ended| ended.running_since).map_or(Duration::ZERO, |start| ended_at.since(start));
+    (last_run < SHORT_RUN || task.failures.len() > 1) && now.since(running_since) < (last_run * 2).clamp(PROBATION_MIN, PROBATION_MAX)
+}
+
+fn restart_delay(task: &Task, ended: &Task) -> Duration {
+    task.start_after.or(task.running_since).unwrap_or(task.updated_at).since(ended.updated_at)
+}
+
+/// Returns the newest task of each slot that ended by itself and was replaced. The completion of a job's task does not count.
+pub(crate) fn last_ended<'a>(tasks: &[&'a Arc<Task>]) -> IdMap<SlotKey, &'a Arc<Task>> {
+    let mut newest = IdMap::<SlotKey, &Arc<Task>>::default();
+    let is_completed_job = |task: &Task| task.job_iteration.is_some() && task.status.state == TaskState::Complete;
+    for task in tasks.iter().filter(|task| ended_by_itself(task) && !is_desired(task) && !is_completed_job(task)) {
+        let entry = newest.entry(slot_key(task)).or_insert(task);
+        if entry.created_at < task.created_at {
+            *entry = task;
+        }
+    }
+    newest
+}
+
+/// Caches [`is_up_to_date`], which copies two templates for each task of an earlier one.
+#[derive(Default)]
+pub(crate) struct SpecComparisons {
+    /// The node matters only if the placement has changed.
+    depends_on_node: IdMap<SpecId, bool>,
+    results: IdMap<(SpecId, Option<NodeId>), bool>,
+}
+
+impl SpecComparisons {
+    pub(crate) fn is_up_to_date(&mut self, state: &State, task: &Task) -> bool {
+        if task.job_iteration.is_some() {
+            return is_up_to_date(state, task);
+        }
+        let depends_on_node = *self.depends_on_node.entry(task.spec).or_insert_with(|| {
+            let current = task.service_id.and_then(|id| state.service(id)).map(|service| &service.current.spec.task_template.placement);
+            current != state.spec(task.spec).map(|spec| &spec.template.placement)
+        });
+        *self.results.entry((task.spec, task.node_id.filter(|_| depends_on_node))).or_insert_with(|| is_up_to_date(state, task))
+    }
+}

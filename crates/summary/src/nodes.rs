@@ -1,0 +1,191 @@
+//! Summarizes nodes, and the effect of a drain.
+
+use crate::{Disk, Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, page::node_name, tally::to_usage, tasks::task_name};
+use serde::Serialize;
+use swarm_access::resolve;
+use swarm_planner::{DrainOutcome, preview_drain};
+use swarm_state::{Node, State, Task};
+use swarm_types::{Availability, Labels, Mount, MountType, NodeId, NodeState, Role, Timestamp, access::Right};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeRow {
+    #[serde(rename = "ID")]
+    id: NodeId,
+    name: String,
+    role: NodeRole,
+    state: NodeCondition,
+    availability: Availability,
+    address: String,
+    running: u64,
+    #[serde(flatten)]
+    capacities: Capacities,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum NodeRole {
+    Leader,
+    Manager,
+    Worker,
+}
+
+/// From the worst to the best.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum NodeCondition {
+    Down,
+    Unreachable,
+    Disconnected,
+    Unknown,
+    Ready,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Capacities {
+    #[serde(rename = "CPU")]
+    cpu: Option<Capacity>,
+    #[serde(rename = "Memory")]
+    memory: Option<Capacity>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Capacity {
+    total: u64,
+    reserved: u64,
+    used: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeDetail {
+    #[serde(flatten)]
+    row: NodeRow,
+    labels: Labels,
+    platform: String,
+    engine_version: String,
+    created_at: Timestamp,
+    disk: Option<Disk>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DrainMove {
+    task: String,
+    outcome: &'static str,
+    detail: String,
+    volumes: Vec<String>,
+}
+
+pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<NodeRow>, SummaryError> {
+    let key = parameters.sort_key(&["name", "state", "role", "tasks", "cpu", "memory"])?;
+    let nodes = inputs.view.state.nodes().filter(|node| parameters.matches(node_name(node), node.api.id.as_str()));
+    let page = parameters.sorted_page(nodes, |&node| {
+        let rank = match key {
+            "state" => condition(inputs, node) as u64,
+            "role" => role(inputs, node) as u64,
+            "tasks" => inputs.tally.node(node.id()).running,
+            _ => Usage::rank(host_usage(inputs, node), key),
+        };
+        (rank, key == "state" && node.api.spec.availability == Availability::Active, NaturalOrder(node_name(node)), node.id())
+    });
+    Ok(page.map(|node| NodeRow::new(inputs, node)))
+}
+
+pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail, SummaryError> {
+    let node = resolve::node(inputs.view, parameters.require("node")?)?;
+    let shown = inputs.view.trim_node(&node.api);
+    let platform = &shown.description.platform;
+    Ok(NodeDetail {
+        row: NodeRow::new(inputs, node),
+        labels: shown.spec.labels.clone(),
+        platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
+        engine_version: shown.description.engine.engine_version.clone(),
+        created_at: shown.created_at,
+        disk: inputs.usage.nodes.get(&node.id()).and_then(|usage| usage.disk).filter(|_| inputs.view.principal.rights.cluster),
+    })
+}
+
+/// The tasks that would wait come first.
+pub fn drain(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<DrainMove>, SummaryError> {
+    inputs.view.principal.require(Right::Cluster)?;
+    let state = &inputs.view.state;
+    let node = resolve::node(inputs.view, parameters.require("node")?)?;
+    let moves: Vec<_> = preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
+    let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
+    let page = parameters.sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
+    Ok(page.map(|(name, task, outcome)| {
+        let (outcome, detail) = match outcome {
+            DrainOutcome::Moves(to) => ("moves", state.node(*to).map_or("", |node| node_name(node))),
+            DrainOutcome::Stops if task.slot == 0 => ("stops", ""),
+            DrainOutcome::Stops => ("stops", "its restart policy allows no new task"),
+            DrainOutcome::Waits(reason) => ("waits", reason.as_str()),
+        };
+        DrainMove { task: name.clone(), outcome, detail: detail.to_owned(), volumes: local_volumes(state, task) }
+    }))
+}
+
+fn local_volumes(state: &State, task: &Task) -> Vec<String> {
+    let is_local = |mount: &&Mount| {
+        let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        driver.is_none_or(|driver| {
+            let is_remote = driver.options.get("type").is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
+            matches!(&*driver.name, "" | "local") && !is_remote
+        })
+    };
+    let mounts = state.spec(task.spec).into_iter().flat_map(|spec| &spec.template.container_spec).flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty()).filter(is_local).map(|mount| mount.source.clone()).collect()
+}
+
+impl NodeRow {
+    pub(crate) fn new(inputs: &Inputs<'_>, node: &Node) -> Self {
+        Self {
+            id: node.id(),
+            name: node_name(node).to_owned(),
+            role: role(inputs, node),
+            state: condition(inputs, node),
+            availability: node.api.spec.availability,
+            address: inputs.view.trim_node(&node.api).status.addr.clone(),
+            running: inputs.tally.node(node.id()).running,
+            capacities: Capacities::sum(inputs, &[node]),
+        }
+    }
+}
+
+impl Capacities {
+    pub(crate) fn sum(inputs: &Inputs<'_>, nodes: &[&Node]) -> Self {
+        let resources = nodes.iter().map(|node| &node.api.description.resources);
+        let total = resources.fold(Usage::default(), |sum, resources| sum + to_usage(resources.nano_cpus, resources.memory_bytes));
+        let reserved = nodes.iter().fold(Usage::default(), |sum, node| sum + inputs.tally.node(node.id()).reserved);
+        let used = nodes.iter().filter_map(|node| host_usage(inputs, node)).reduce(|a, b| a + b);
+        let capacity = |amount: fn(Usage) -> u64| {
+            inputs.view.principal.rights.cluster.then(|| Capacity { total: amount(total), reserved: amount(reserved), used: used.map(amount) })
+        };
+        Self { cpu: capacity(|usage| usage.nano_cpus), memory: capacity(|usage| usage.memory_bytes) }
+    }
+}
+
+/// The order of a list must not reveal a hidden value either.
+fn host_usage(inputs: &Inputs<'_>, node: &Node) -> Option<Usage> {
+    let is_shown = inputs.view.principal.rights.cluster && node.api.status.state != NodeState::Down;
+    inputs.usage.nodes.get(&node.id()).filter(|_| is_shown).map(|usage| usage.host)
+}
+
+fn role(inputs: &Inputs<'_>, node: &Node) -> NodeRole {
+    match node.api.spec.role {
+        _ if inputs.managers.iter().any(|manager| manager.is_leader && manager.node == node.id()) => NodeRole::Leader,
+        Role::Manager => NodeRole::Manager,
+        Role::Worker => NodeRole::Worker,
+    }
+}
+
+fn condition(inputs: &Inputs<'_>, node: &Node) -> NodeCondition {
+    match node.api.status.state {
+        NodeState::Down => NodeCondition::Down,
+        NodeState::Disconnected => NodeCondition::Disconnected,
+        NodeState::Unknown => NodeCondition::Unknown,
+        NodeState::Ready if inputs.managers.iter().any(|manager| !manager.is_reachable && manager.node == node.id()) => NodeCondition::Unreachable,
+        NodeState::Ready => NodeCondition::Ready,
+    }
+}

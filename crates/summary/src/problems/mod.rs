@@ -1,0 +1,62 @@
+//! Lists what is wrong now, with causes and advice. A normal start or update is no problem.
+
+mod cluster;
+mod service;
+
+use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, reasons::to_sentence};
+use serde::Serialize;
+use std::{cmp::Reverse, collections::BTreeSet};
+use swarm_state::Service;
+use swarm_types::{Finding, Severity, TaskId, access::stack_of, routes::RouteList};
+
+/// Ends the message about a route without tasks. The problem of its service explains that better.
+pub const NO_HEALTHY_TASK: &str = "has no healthy task";
+
+#[derive(Serialize, Default)]
+#[serde(rename_all = "PascalCase")]
+pub struct Problem {
+    severity: Severity,
+    title: String,
+    cause: String,
+    advice: String,
+    object: Option<Reference>,
+    #[serde(rename = "TaskID")]
+    task_id: Option<TaskId>,
+    suggests_rollback: bool,
+}
+
+impl Problem {
+    fn from_finding(title: String, finding: &Finding, object: Option<Reference>) -> Self {
+        let Finding { severity, message, advice, .. } = finding;
+        Self { severity: *severity, title, cause: to_sentence(message), advice: to_sentence(advice), object, ..Self::default() }
+    }
+}
+
+/// `routes` has only the routes of the view. `findings` are the doctor's, without those about tasks and routes.
+pub fn list(inputs: &Inputs<'_>, parameters: &Parameters, routes: &RouteList, findings: &[&Finding]) -> Result<Page<Problem>, SummaryError> {
+    let view = inputs.view;
+    let service = parameters.service(view)?;
+    let node = parameters.node(view)?.map(|node| node.id());
+    let is_match = |other: &Service| service.is_none_or(|service| service.id == other.id) && parameters.matches_stack(stack_of(&other.current.spec.labels));
+    // The problems of nodes come first, because they often cause those of services.
+    let mut problems = Vec::new();
+    if view.principal.rights.cluster && service.is_none() && parameters.get("stack").is_none() {
+        problems = cluster::list(inputs, findings, node);
+    }
+    if node.is_none() {
+        problems.extend(service::list(inputs, is_match));
+        let mut messages = BTreeSet::new();
+        let faulty = routes.routes.iter().filter(|route| !route.problems.is_empty());
+        for route in faulty.filter(|route| view.state.service_named(&route.service).is_some_and(|owner| is_match(owner))) {
+            let name = if route.host.is_empty() { &route.service } else { &route.host };
+            for finding in route.problems.iter().filter(|finding| !finding.message.ends_with(NO_HEALTHY_TASK) && messages.insert(&finding.message)) {
+                let subject = if finding.check == "route" { "route" } else { "certificate" };
+                let title = format!("The {subject} of {name} needs attention");
+                problems.push(Problem::from_finding(title, finding, Some(Reference::new(Kind::Route, name, name))));
+            }
+        }
+    }
+    problems.retain(|problem| parameters.matches(&problem.title, ""));
+    problems.sort_by_key(|problem| Reverse(problem.severity));
+    Ok(parameters.page(problems))
+}

@@ -1,0 +1,163 @@
+//! Summarizes services.
+
+use crate::{
+    Inputs, Kind, NaturalOrder, Page, Parameters, Reference, SummaryError, Usage,
+    health::Health,
+    lists::{dependencies, find_object},
+    tally::{limits, reservations},
+    tasks::image_name,
+};
+use serde::Serialize;
+use swarm_access::resolve;
+use swarm_state::Service;
+use swarm_types::{Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState, access::stack_of};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceRow {
+    #[serde(rename = "ID")]
+    id: ServiceId,
+    name: String,
+    stack: String,
+    image: String,
+    mode: &'static str,
+    health: Health,
+    running: u64,
+    desired: u64,
+    update: Option<UpdateProgress>,
+    usage: Option<Usage>,
+    updated_at: Timestamp,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct UpdateProgress {
+    state: UpdateState,
+    message: String,
+    done: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceDetail {
+    #[serde(flatten)]
+    row: ServiceRow,
+    updated_by: String,
+    has_previous_spec: bool,
+    command: Vec<String>,
+    env: Vec<String>,
+    labels: Labels,
+    constraints: Vec<String>,
+    ports: Vec<String>,
+    mounts: Vec<MountRow>,
+    limits: Usage,
+    reservations: Usage,
+    networks: Vec<Reference>,
+    secrets: Vec<Reference>,
+    configs: Vec<Reference>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct MountRow {
+    r#type: MountType,
+    source: String,
+    target: String,
+    read_only: bool,
+}
+
+pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<ServiceRow>, SummaryError> {
+    let view = inputs.view;
+    let key = parameters.sort_key(&["name", "health", "tasks", "cpu", "memory", "updated"])?;
+    let mut services = view.services();
+    services.retain(|service| {
+        let spec = &service.current.spec;
+        parameters.matches_stack(stack_of(&spec.labels)) && parameters.matches(&spec.name, service.id.as_str())
+    });
+    for (noun, kind) in [("network", Kind::Network), ("secret", Kind::Secret), ("config", Kind::Config)] {
+        if let Some(input) = parameters.get(noun) {
+            let used = find_object(view, kind, noun, input)?;
+            services.retain(|service| dependencies(view, service, kind).iter().any(|(id, _)| *id == used));
+        }
+    }
+    let page = parameters.sorted_page(services, |&service| {
+        let rank = match key {
+            "health" => inputs.tally.services[&service.id].health as u64,
+            "tasks" => inputs.tally.services[&service.id].desired,
+            "updated" => service.updated_at.as_nanos().unsigned_abs(),
+            _ => Usage::rank(inputs.usage.services.get(&service.id).copied(), key),
+        };
+        (rank, NaturalOrder(&service.current.spec.name))
+    });
+    Ok(page.map(|service| ServiceRow::new(inputs, service)))
+}
+
+pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ServiceDetail, SummaryError> {
+    let view = inputs.view;
+    let service = resolve::service(view, parameters.require("service")?)?;
+    let mut template = service.current.spec.task_template.clone();
+    view.redact(&mut template);
+    let container = template.container_spec.take().unwrap_or_default();
+    let references = |kind| dependencies(view, service, kind).into_iter().map(|(id, name)| Reference::new(kind, id, name)).collect();
+    let mounts = container.mounts.into_iter();
+    Ok(ServiceDetail {
+        row: ServiceRow::new(inputs, service),
+        updated_by: service.updated_by.clone(),
+        has_previous_spec: service.previous.is_some(),
+        command: [container.command, container.args].concat(),
+        env: container.env,
+        labels: service.current.spec.labels.clone(),
+        ports: format_ports(&service.endpoint.ports),
+        mounts: mounts.map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only }).collect(),
+        limits: limits(&template),
+        reservations: reservations(&template),
+        constraints: template.placement.unwrap_or_default().constraints,
+        networks: references(Kind::Network),
+        secrets: references(Kind::Secret),
+        configs: references(Kind::Config),
+    })
+}
+
+impl ServiceRow {
+    pub(crate) fn new(inputs: &Inputs<'_>, service: &Service) -> Self {
+        let spec = &service.current.spec;
+        let tally = &inputs.tally.services[&service.id];
+        let update = service.update.clone().map(|mut update| {
+            inputs.view.redact_error(&mut update.message);
+            UpdateProgress { state: update.state, message: update.message, done: tally.updated }
+        });
+        Self {
+            id: service.id,
+            name: spec.name.clone(),
+            stack: stack_of(&spec.labels).unwrap_or_default().to_owned(),
+            image: image_name(&spec.task_template).to_owned(),
+            mode: match spec.mode {
+                ServiceMode { global: Some(_), .. } => "global",
+                ServiceMode { global_job: Some(_), .. } => "global-job",
+                ServiceMode { replicated_job: Some(_), .. } => "replicated-job",
+                _ => "replicated",
+            },
+            health: tally.health,
+            running: tally.progress(service),
+            desired: tally.desired,
+            update,
+            usage: inputs.usage.services.get(&service.id).copied(),
+            updated_at: service.updated_at,
+        }
+    }
+}
+
+/// Merges consecutive ports into ranges. A port in host mode has `host` in the place of `*`.
+fn format_ports(ports: &[PortConfig]) -> Vec<String> {
+    let mut ports: Vec<_> = ports.iter().filter(|port| port.published_port > 0).collect();
+    let group = |port: &PortConfig| (port.publish_mode, port.protocol);
+    ports.sort_by_key(|port| (group(port), port.published_port));
+    let ranges = ports.chunk_by(|a, b| group(a) == group(b) && a.published_port + 1 == b.published_port && a.target_port + 1 == b.target_port);
+    let format_range = |range: &[&PortConfig]| {
+        let first = range[0];
+        let span = |start: u32| if range.len() == 1 { start.to_string() } else { format!("{start}-{}", start as usize + range.len() - 1) };
+        let host = if first.publish_mode == PublishMode::Host { "host" } else { "*" };
+        format!("{host}:{}->{}/{}", span(first.published_port), span(first.target_port), first.protocol)
+    };
+    ranges.map(format_range).collect()
+}

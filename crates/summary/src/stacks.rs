@@ -1,0 +1,95 @@
+//! Summarizes stacks.
+
+use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, health::Health};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use swarm_access::{View, resolve::ResolveError, stack_usage};
+use swarm_state::{Service, State};
+use swarm_types::access::{StackStatus, stack_of};
+
+#[derive(Serialize, Default)]
+#[serde(rename_all = "PascalCase")]
+pub struct StackRow {
+    name: String,
+    health: Health,
+    services: u64,
+    running: u64,
+    desired: u64,
+    usage: Option<Usage>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StackDetail {
+    #[serde(flatten)]
+    row: StackRow,
+    status: StackStatus,
+}
+
+pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRow>, SummaryError> {
+    let key = parameters.sort_key(&["name", "health", "services", "tasks", "cpu", "memory"])?;
+    let stacks = group_services(inputs.view).into_iter().filter(|(name, _)| parameters.matches(name, ""));
+    let rows = stacks.map(|(name, services)| (name, StackRow::new(inputs, name, &services)));
+    let page = parameters.sorted_page(rows, |&(name, ref row)| {
+        let rank = match key {
+            "health" => row.health as u64,
+            "services" => row.services,
+            "tasks" => row.desired,
+            _ => Usage::rank(row.usage, key),
+        };
+        (rank, NaturalOrder(name))
+    });
+    Ok(page.map(|(_, row)| row))
+}
+
+pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<StackDetail, SummaryError> {
+    let name = parameters.require("stack")?;
+    let status = find_stack(inputs.view, name)?;
+    Ok(StackDetail { row: StackRow::new(inputs, name, &group_services(inputs.view).remove(name).unwrap_or_default()), status })
+}
+
+/// A stack exists while it has an object or a policy.
+pub fn find_stack(view: &View, name: &str) -> Result<StackStatus, ResolveError> {
+    let exists = |stack: &StackStatus| stack.services > 0 || stack.policy.is_some() || stack.usage.values().any(|used| *used > 0);
+    let stack = view.principal.rights.covers(Some(name)).then(|| describe_stack(&view.state, name));
+    stack.filter(exists).ok_or_else(|| ResolveError::NotFound { kind: "stack", input: name.to_owned() })
+}
+
+#[must_use]
+pub fn describe_stack(state: &State, name: &str) -> StackStatus {
+    let policy = state.access().policy(name).map(|policy| &**policy);
+    let services = state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
+    StackStatus { name: name.to_owned(), services, usage: stack_usage(state, name, policy), policy: policy.cloned() }
+}
+
+/// Returns the services of each visible stack that has a service or a policy.
+#[must_use]
+pub fn group_services(view: &View) -> BTreeMap<&str, Vec<&Service>> {
+    let policies = view.state.access().policies().filter(|policy| view.principal.rights.covers(Some(&policy.name)));
+    let mut stacks: BTreeMap<_, Vec<&Service>> = policies.map(|policy| (policy.name.as_str(), Vec::new())).collect();
+    for service in view.services() {
+        if let Some(stack) = stack_of(&service.current.spec.labels) {
+            stacks.entry(stack).or_default().push(service);
+        }
+    }
+    stacks
+}
+
+impl StackRow {
+    fn new(inputs: &Inputs<'_>, name: &str, services: &[&Service]) -> Self {
+        let usage = services.iter().filter_map(|service| inputs.usage.services.get(&service.id).copied()).reduce(|a, b| a + b);
+        let mut row = Self { name: name.to_owned(), services: services.len() as u64, usage, ..Self::default() };
+        let mut steady = 0;
+        for service in services {
+            let tally = &inputs.tally.services[&service.id];
+            row.health = row.health.min(tally.health);
+            row.running += tally.running;
+            row.desired = row.desired.saturating_add(tally.expected(service));
+            steady += tally.steady;
+        }
+        if steady > 0 {
+            row.health = row.health.max(Health::Degraded);
+        }
+        row
+    }
+}

@@ -1,0 +1,168 @@
+//! Counts the tasks of a view by service and by node. This is the only pass over all tasks that most summaries need, so they share it.
+
+use crate::{
+    Usage,
+    health::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, holds_slot, last_ended, slot_key},
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_access::View;
+use swarm_planner::{is_desired, is_on_node, job_size, replicas};
+use swarm_state::{IdMap, Service, State, Task};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskSpec, Timestamp, UpdateState};
+
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// Has every visible service.
+    pub(crate) services: IdMap<ServiceId, ServiceTally>,
+    nodes: IdMap<NodeId, NodeTally>,
+    pub(crate) unplaced: Vec<Arc<Task>>,
+    /// The failed tasks whose slots do not run again yet.
+    pub(crate) open_failures: BTreeSet<TaskId>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ServiceTally {
+    pub(crate) health: Health,
+    pub(crate) desired: u64,
+    pub(crate) running: u64,
+    /// The running tasks, except those that have just restarted in a crash loop.
+    pub(crate) steady: u64,
+    /// The running tasks with the current spec.
+    pub(crate) updated: u64,
+    /// The tasks that exited with code 0 and need no restart.
+    pub(crate) completed: u64,
+    pub(crate) fault: Option<Fault>,
+    /// A node that went down with a task of this service.
+    pub(crate) lost_node: Option<NodeId>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct NodeTally {
+    pub(crate) running: u64,
+    pub(crate) reserved: Usage,
+    pub(crate) has_failure: bool,
+    pub(crate) is_changing: bool,
+}
+
+impl Tally {
+    #[must_use]
+    pub fn new(view: &View, now: Timestamp) -> Self {
+        let mut tally = Self::default();
+        let mut tasks = Vec::new();
+        for service in view.services() {
+            tasks.clear();
+            tasks.extend(view.state.tasks_of_service(service.id));
+            tally.add_to_nodes(&view.state, service, &tasks);
+            tasks.retain(|task| task.job_iteration == service.job.map(|job| job.job_iteration));
+            tally.add_service(&view.state, service, &tasks, now);
+        }
+        tally
+    }
+
+    pub(crate) fn node(&self, id: NodeId) -> NodeTally {
+        self.nodes.get(&id).copied().unwrap_or_default()
+    }
+
+    fn add_to_nodes(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>]) {
+        let mut reserved = (service.current.template, reservations(&service.current.spec.task_template));
+        for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
+            let Some(node) = task.node_id else {
+                self.unplaced.push(Arc::clone(task));
+                continue;
+            };
+            if reserved.0 != task.spec {
+                reserved = (task.spec, state.spec(task.spec).map(|spec| reservations(&spec.template)).unwrap_or_default());
+            }
+            let node = self.nodes.entry(node).or_default();
+            let phase = Phase::of(task, state);
+            node.running += u64::from(phase == Phase::Running);
+            node.is_changing |= phase != Phase::Running;
+            if is_on_node(task) && phase != Phase::Lost {
+                node.reserved = node.reserved + reserved.1;
+            }
+        }
+    }
+
+    fn add_service(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>], now: Timestamp) {
+        let mut counts = ServiceTally { desired: count_desired(service, tasks), ..ServiceTally::default() };
+        let mut comparisons = SpecComparisons::default();
+        let ended = last_ended(tasks);
+        for task in tasks {
+            let phase = Phase::of(task, state);
+            if phase == Phase::Lost && is_on_node(task) {
+                counts.lost_node = counts.lost_node.max(task.node_id);
+            }
+            if !holds_slot(task) {
+                continue;
+            }
+            let fault = Fault::find(state, task, ended.get(&slot_key(task)).copied(), now);
+            counts.completed += u64::from(phase == Phase::Complete && (service.job.is_some() || !is_desired(task)));
+            if phase == Phase::Running {
+                counts.running += 1;
+                counts.steady += u64::from(fault.is_none() || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN));
+                counts.updated += u64::from(task.spec == service.current.template || comparisons.is_up_to_date(state, task));
+            }
+            let Some(fault) = fault else { continue };
+            if let Some(node) = fault.task.node_id.filter(|_| phase != Phase::Running && Phase::of(&fault.task, state) == Phase::Failed) {
+                self.open_failures.insert(fault.task.id);
+                self.nodes.entry(node).or_default().has_failure = true;
+            }
+            counts.fault = counts.fault.into_iter().chain([fault]).min_by_key(|fault| (fault.kind, slot_key(&fault.task)));
+        }
+        counts.health = counts.rate_health(service);
+        self.services.insert(service.id, counts);
+    }
+}
+
+impl ServiceTally {
+    /// Returns the number that lists compare with `desired`.
+    pub(crate) fn progress(&self, service: &Service) -> u64 {
+        if service.job.is_some() { self.completed } else { self.running }
+    }
+
+    /// Returns the number of tasks that should run now, for sums over services.
+    pub(crate) fn expected(&self, service: &Service) -> u64 {
+ if service.job.is_some() { self.running } else { self.desired.saturating_sub(self.completed) } }
+
+    fn rate_health(&self, service: &Service) -> Health {
+        let has_error = self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow);
+        match service.update.as_ref().map(|update| update.state) {
+            _ if self.desired == 0 => Health::Stopped,
+            _ if self.completed >= self.desired => Health::Complete,
+            _ if has_error && self.steady + self.completed == 0 => Health::Down,
+            _ if has_error => Health::Degraded,
+            Some(UpdateState::Paused | UpdateState::RollbackPaused) => Health::Degraded,
+            _ if is_updating(service) => Health::Updating,
+            _ if self.running + self.completed >= self.desired || (service.job.is_some() && self.running > 0) => Health::Healthy,
+            _ => Health::Starting,
+        }
+    }
+}
+
+pub(crate) fn is_updating(service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// Unlike `service ls`, it counts the node of a global service while its task waits for a restart.
+fn count_desired(service: &Service, tasks: &[&Arc<Task>]) -> u64 {
+    let mode = &service.current.spec.mode;
+    if mode.global.is_none() && mode.global_job.is_none() {
+        return mode.replicated_job.as_ref().map_or_else(|| replicas(service), |job| job_size(job).1);
+    }
+    let holders = tasks.iter().filter(|task| holds_slot(task));
+    holders.map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64
+}
+
+pub(crate) fn reservations(template: &TaskSpec) -> Usage {
+    let reserved = template.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
+    reserved.map(|reserved| to_usage(reserved.nano_cpus, reserved.memory_bytes)).unwrap_or_default()
+}
+
+pub(crate) fn limits(template: &TaskSpec) -> Usage {
+    let limits = template.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+    limits.map(|limits| to_usage(limits.nano_cpus, limits.memory_bytes)).unwrap_or_default()
+}
+
+pub(crate) fn to_usage(nano_cpus: i64, memory_bytes: i64) -> Usage {
+    Usage { nano_cpus: nano_cpus.max(0).unsigned_abs(), memory_bytes: memory_bytes.max(0).unsigned_abs() }
+}
