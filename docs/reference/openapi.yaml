@@ -214,6 +214,41 @@ paths:
         "400": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/summaries/{id}:
+    get:
+      operationId: readSummary
+      x-served-by: manager
+      summary: Read a counted, sorted and paged summary for the web UI
+      description: >-
+        `web/src/api/summaries.ts` lists the summaries with their filters, sort keys and fields. They may change with the UI in any release.
+        A summary shows and counts only the stacks of the client.
+      parameters:
+        - {name: id, in: path, required: true, description: "The name of the summary, for example `problems`.", schema: {type: string}}
+        - {name: offset, in: query, schema: {type: integer, default: 0}}
+        - {name: limit, in: query, schema: {type: integer, default: 50, maximum: 200}}
+        - {name: search, in: query, description: "A part of a name, or a prefix of an id.", schema: {type: string}}
+        - {name: sort, in: query, description: "`KEY`, or `-KEY` for the descending order.", schema: {type: string}}
+      responses:
+        "200": {description: The summary., content: {application/json: {schema: {}}}}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/watch:
+    get:
+      operationId: watchSummaries
+      x-served-by: manager
+      summary: Follow up to 12 summaries on a WebSocket
+      description: >-
+        Only the API port serves it. The messages are `WatchRequest` and `WatchMessage` of `web/src/api/summaries.ts`. Changes arrive once a
+        second, or later if they exceed 16 KB/s or are costly to compute. An invalid request closes the socket with code 1008. The socket
+        also closes when the rights of the client change, when the manager loses the quorum, and when the client does not read for 30 s.
+      responses:
+        "101": {description: The WebSocket is open.}
+        "400": {$ref: "#/components/responses/Error"}
+        "429": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
   /swarm/stacks:
     get:
       operationId: listStacks

@@ -72,9 +72,21 @@ pub(crate) fn slot_key(task: &Task) -> SlotKey {
     (task.slot, task.node_id.filter(|_| task.slot == 0))
 }
 
-/// An ended task keeps its slot if the restart policy allows no successor.
-pub(crate) fn holds_slot(task: &Task) -> bool {
-    is_desired(task) || (!task.replaced && task.desired_state < TaskState::Remove)
+/// Returns the desired tasks, and the newest task of each slot whose restart policy allows no successor.
+pub(crate) fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
+    let is_final = |task: &Task| !task.replaced && task.desired_state == TaskState::Shutdown;
+    let mut newest: IdMap<_, _> = tasks.iter().filter(|task| is_final(task)).map(|task| (slot_key(task), *task)).collect();
+    for task in tasks {
+        if let Some(other) = newest.get_mut(&slot_key(task)) {
+            *other = std::cmp::max_by_key(*other, task, |task| slot_rank(task));
+        }
+    }
+    tasks.iter().copied().filter(|task| is_desired(task)).chain(newest.into_values().filter(|task| is_final(task))).collect()
+}
+
+/// The task with the highest rank represents its slot. A desired task goes before a newer one that an update has abandoned.
+pub(crate) fn slot_rank(task: &Task) -> impl Ord + use<> {
+    (is_desired(task), task.created_at, task.id)
 }
 
 /// The first kind explains a service best.

@@ -85,7 +85,13 @@ pub fn objects(view: &View, parameters: &Parameters, kind: Kind) -> Result<Page<
 pub(crate) fn visible_objects(view: &View, kind: Kind) -> Vec<StackObject<'_>> {
     fn payload<'a, Id>(view: &View, grant: GrantKind, id: &'a str, object: &'a PayloadObject<Id>) -> Option<StackObject<'a>> {
         let PayloadObject { spec, created_at, .. } = object;
-        view.shows_payload(grant, spec).then_some(StackObject { id, name: &spec.name, labels: &spec.labels, created_at: *created_at, network: None })
+        view.shows_payload(grant, spec).then_some(StackObject {
+            id,
+            name: &spec.name,
+            labels: &spec.labels,
+            created_at: *created_at,
+            network: None,
+        })
     }
     fn network(network: &Arc<Network>) -> StackObject<'_> {
         let Network { id, spec, created_at, .. } = &**network;
@@ -113,7 +119,11 @@ pub(crate) fn dependencies<'a>(view: &'a View, service: &'a Service, kind: Kind)
     let mut used: Vec<(&str, &str)> = match kind {
         Kind::Network => {
             // Only a VIP tells that the service uses the ingress network.
-            let ids = template.networks.iter().map(|network| &network.target).chain(service.endpoint.virtual_ips.iter().map(|vip| &vip.network_id));
+            let ids = template
+                .networks
+                .iter()
+                .map(|network| &network.target)
+                .chain(service.endpoint.virtual_ips.iter().map(|vip| &vip.network_id));
             let networks = ids.filter_map(|id| view.state.live_network(id.parse().ok()?)).filter(|network| view.shows_network(network));
             networks.map(|network| (network.id.as_str(), &*network.spec.name)).collect()
         }
@@ -142,23 +152,37 @@ pub fn routes(view: &View, parameters: &Parameters, list: &RouteList) -> Result<
     let key = parameters.sort_key(&["name", "service", "expiry"])?;
     let service = parameters.service(view)?;
     let matching = list.routes.iter().filter(|route| {
-        service.is_none_or(|service| service.current.spec.name == route.service)
+        route_matches(view, parameters, service, route)
             && [&route.host, &route.service, &route.name].iter().any(|text| parameters.matches(text, ""))
-            && view.state.service_named(&route.service).is_some_and(|owner| parameters.matches_stack(stack_of(&owner.current.spec.labels)))
     });
     let page = parameters.sorted_page(matching.enumerate(), |&(position, route)| {
         let expiry = route.certificates.iter().map(|certificate| certificate.expires_at.as_nanos()).min().unwrap_or(i64::MAX);
-        ((key == "expiry").then_some(expiry), (key == "service").then_some(NaturalOrder(&route.service)), NaturalOrder(&route.host), position)
+        (
+            (key == "expiry").then_some(expiry),
+            (key == "service").then_some(NaturalOrder(&route.service)),
+            NaturalOrder(&route.host),
+            position,
+        )
     });
-    let page = page.map(|(_, route)| RouteRow { status: route.clone(), url: view.state.proxy().and_then(|proxy| route_url(route, proxy)).unwrap_or_default() });
+    let page = page.map(|(_, route)| RouteRow {
+        status: route.clone(),
+        url: view.state.proxy().and_then(|proxy| route_url(route, proxy)).unwrap_or_default(),
+    });
     Ok(RoutePage { page, enabled: list.enabled, ca_cert: list.ca_cert.clone() })
+}
+
+/// Applies the filters `service` and `stack`. The route of the web UI has no stored service.
+pub(crate) fn route_matches(view: &View, parameters: &Parameters, service: Option<&Arc<Service>>, route: &RouteStatus) -> bool {
+    let stack = view.state.service_named(&route.service).and_then(|owner| stack_of(&owner.current.spec.labels));
+    service.is_none_or(|service| service.current.spec.name == route.service) && parameters.matches_stack(stack)
 }
 
 /// A wildcard or a rule with other conditions has no URL.
 fn route_url(route: &RouteStatus, proxy: &ProxySpec) -> Option<String> {
     let address = route.host.split_once("://").map_or(&*route.host, |(_, address)| address);
     let (host, path) = address.split_once('/').unwrap_or((address, ""));
-    let (scheme, port, default_port) = if route.certificates.is_empty() { ("http", proxy.http_port, 80) } else { ("https", proxy.https_port, 443) };
+    let (scheme, port, default_port) =
+        if route.certificates.is_empty() { ("http", proxy.http_port, 80) } else { ("https", proxy.https_port, 443) };
     let port = if port == default_port { String::new() } else { format!(":{port}") };
     let is_name = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     is_name.then(|| format!("{scheme}://{host}{port}/{path}"))

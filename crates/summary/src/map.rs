@@ -47,7 +47,8 @@ pub fn build(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ClusterMap,
     let service = parameters.service(inputs.view)?.map(|service| service.id);
     let mut nodes: Vec<_> = state.nodes().filter(|node| parameters.matches(node_name(node), node.api.id.as_str())).collect();
     if let Some(service) = service {
-        let hosts: IdMap<_, _> = state.tasks_of_service(service).filter(|task| is_drawn(inputs, task)).map(|task| (task.node_id, ())).collect();
+        let hosts: IdMap<_, _> =
+            state.tasks_of_service(service).filter(|task| is_drawn(inputs, task)).map(|task| (task.node_id, ())).collect();
         nodes.retain(|node| hosts.contains_key(&Some(node.id())));
     }
     if parameters.flag("unsettled") {
@@ -78,7 +79,9 @@ fn letter(inputs: &Inputs<'_>, node: &Node) -> char {
 }
 
 fn is_drawn(inputs: &Inputs<'_>, task: &Task) -> bool {
-    (!task.status.state.is_terminal() || inputs.tally.open_failures.contains(&task.id)) && task.service_id.is_some() && inputs.view.shows_task(task)
+    (!task.status.state.is_terminal() || inputs.tally.open_failures.contains(&task.id))
+        && task.service_id.is_some()
+        && inputs.view.shows_task(task)
 }
 
 /// A full tile prefers the tasks of `service`, and then the worst phases.

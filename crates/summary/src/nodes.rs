@@ -112,9 +112,11 @@ pub fn drain(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<DrainM
     inputs.view.principal.require(Right::Cluster)?;
     let state = &inputs.view.state;
     let node = resolve::node(inputs.view, parameters.require("node")?)?;
-    let moves: Vec<_> = preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
+    let moves: Vec<_> =
+        preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
     let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
-    let page = parameters.sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
+    let page = parameters
+        .sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
     Ok(page.map(|(name, task, outcome)| {
         let (outcome, detail) = match outcome {
             DrainOutcome::Moves(to) => ("moves", state.node(*to).map_or("", |node| node_name(node))),
@@ -135,7 +137,11 @@ fn local_volumes(state: &State, task: &Task) -> Vec<String> {
         })
     };
     let mounts = state.spec(task.spec).into_iter().flat_map(|spec| &spec.template.container_spec).flat_map(|container| &container.mounts);
-    mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty()).filter(is_local).map(|mount| mount.source.clone()).collect()
+    mounts
+        .filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
+        .filter(is_local)
+        .map(|mount| mount.source.clone())
+        .collect()
 }
 
 impl NodeRow {
@@ -160,7 +166,11 @@ impl Capacities {
         let reserved = nodes.iter().fold(Usage::default(), |sum, node| sum + inputs.tally.node(node.id()).reserved);
         let used = nodes.iter().filter_map(|node| host_usage(inputs, node)).reduce(|a, b| a + b);
         let capacity = |amount: fn(Usage) -> u64| {
-            inputs.view.principal.rights.cluster.then(|| Capacity { total: amount(total), reserved: amount(reserved), used: used.map(amount) })
+            inputs.view.principal.rights.cluster.then(|| Capacity {
+                total: amount(total),
+                reserved: amount(reserved),
+                used: used.map(amount),
+            })
         };
         Self { cpu: capacity(|usage| usage.nano_cpus), memory: capacity(|usage| usage.memory_bytes) }
     }
@@ -185,7 +195,9 @@ fn condition(inputs: &Inputs<'_>, node: &Node) -> NodeCondition {
         NodeState::Down => NodeCondition::Down,
         NodeState::Disconnected => NodeCondition::Disconnected,
         NodeState::Unknown => NodeCondition::Unknown,
-        NodeState::Ready if inputs.managers.iter().any(|manager| !manager.is_reachable && manager.node == node.id()) => NodeCondition::Unreachable,
+        NodeState::Ready if inputs.managers.iter().any(|manager| !manager.is_reachable && manager.node == node.id()) => {
+            NodeCondition::Unreachable
+        }
         NodeState::Ready => NodeCondition::Ready,
     }
 }

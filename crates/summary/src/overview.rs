@@ -22,11 +22,23 @@ pub struct Overview {
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
 enum Counts {
-    Nodes { total: usize, ready: usize },
-    Managers { total: usize, reachable: usize },
+    Nodes {
+        total: usize,
+        ready: usize,
+    },
+    Managers {
+        total: usize,
+        reachable: usize,
+    },
     /// A service is healthy here unless it is down or degraded.
-    Services { total: usize, healthy: usize },
-    Tasks { desired: u64, running: u64 },
+    Services {
+        total: usize,
+        healthy: usize,
+    },
+    Tasks {
+        desired: u64,
+        running: u64,
+    },
 }
 
 #[must_use]
@@ -45,6 +57,9 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
         services: Counts::Services { total: services.len(), healthy },
         tasks: Counts::Tasks { desired, running: tally.services.values().map(|service| service.running).sum() },
         capacities: Capacities::sum(inputs, &ready),
-        updates: Page { total: updates.len(), rows: updates.iter().take(UPDATES_MAX).map(|service| ServiceRow::new(inputs, service)).collect() },
+        updates: Page {
+            total: updates.len(),
+            rows: updates.iter().take(UPDATES_MAX).map(|service| ServiceRow::new(inputs, service)).collect(),
+        },
     }
 }

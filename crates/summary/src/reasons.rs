@@ -27,7 +27,10 @@ impl Reason {
         view.redact_error(&mut error);
         let template = view.state.spec(task.spec).map(|spec| &spec.template);
         if error.contains("dockerexec: unhealthy container") {
-            return Self::new("the container failed its health check", "Read the log of the task, and check the command of the health check.");
+            return Self::new(
+                "the container failed its health check",
+                "Read the log of the task, and check the command of the health check.",
+            );
         }
         if let Some((code, detail)) = error.strip_prefix("task: non-zero exit (").and_then(|rest| rest.split_once(')')) {
             return explain_exit(code, detail, template.map_or(0, |template| limits(template).memory_bytes));

@@ -108,7 +108,9 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ServiceDet
         env: container.env,
         labels: service.current.spec.labels.clone(),
         ports: format_ports(&service.endpoint.ports),
-        mounts: mounts.map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only }).collect(),
+        mounts: mounts
+            .map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only })
+            .collect(),
         limits: limits(&template),
         reservations: reservations(&template),
         constraints: template.placement.unwrap_or_default().constraints,
@@ -152,7 +154,8 @@ fn format_ports(ports: &[PortConfig]) -> Vec<String> {
     let mut ports: Vec<_> = ports.iter().filter(|port| port.published_port > 0).collect();
     let group = |port: &PortConfig| (port.publish_mode, port.protocol);
     ports.sort_by_key(|port| (group(port), port.published_port));
-    let ranges = ports.chunk_by(|a, b| group(a) == group(b) && a.published_port + 1 == b.published_port && a.target_port + 1 == b.target_port);
+    let ranges =
+        ports.chunk_by(|a, b| group(a) == group(b) && a.published_port + 1 == b.published_port && a.target_port + 1 == b.target_port);
     let format_range = |range: &[&PortConfig]| {
         let first = range[0];
         let span = |start: u32| if range.len() == 1 { start.to_string() } else { format!("{start}-{}", start as usize + range.len() - 1) };

@@ -2,7 +2,7 @@
 
 use crate::{
     Usage,
-    health::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, holds_slot, last_ended, slot_key},
+    health::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders, slot_key},
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
@@ -84,17 +84,14 @@ impl Tally {
     }
 
     fn add_service(&mut self, state: &State, service: &Service, tasks: &[&Arc<Task>], now: Timestamp) {
-        let mut counts = ServiceTally { desired: count_desired(service, tasks), ..ServiceTally::default() };
+        let holders = slot_holders(tasks);
+        let lost_node =
+            tasks.iter().filter(|task| is_on_node(task) && Phase::of(task, state) == Phase::Lost).filter_map(|task| task.node_id).max();
+        let mut counts = ServiceTally { desired: count_desired(service, &holders), lost_node, ..ServiceTally::default() };
         let mut comparisons = SpecComparisons::default();
         let ended = last_ended(tasks);
-        for task in tasks {
+        for task in holders {
             let phase = Phase::of(task, state);
-            if phase == Phase::Lost && is_on_node(task) {
-                counts.lost_node = counts.lost_node.max(task.node_id);
-            }
-            if !holds_slot(task) {
-                continue;
-            }
             let fault = Fault::find(state, task, ended.get(&slot_key(task)).copied(), now);
             counts.completed += u64::from(phase == Phase::Complete && (service.job.is_some() || !is_desired(task)));
             if phase == Phase::Running {
@@ -122,7 +119,8 @@ impl ServiceTally {
 
     /// Returns the number of tasks that should run now, for sums over services.
     pub(crate) fn expected(&self, service: &Service) -> u64 {
- if service.job.is_some() { self.running } else { self.desired.saturating_sub(self.completed) } }
+        if service.job.is_some() { self.running } else { self.desired.saturating_sub(self.completed) }
+    }
 
     fn rate_health(&self, service: &Service) -> Health {
         let has_error = self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow);
@@ -144,13 +142,12 @@ pub(crate) fn is_updating(service: &Service) -> bool {
 }
 
 /// Unlike `service ls`, it counts the node of a global service while its task waits for a restart.
-fn count_desired(service: &Service, tasks: &[&Arc<Task>]) -> u64 {
+fn count_desired(service: &Service, holders: &[&Arc<Task>]) -> u64 {
     let mode = &service.current.spec.mode;
     if mode.global.is_none() && mode.global_job.is_none() {
         return mode.replicated_job.as_ref().map_or_else(|| replicas(service), |job| job_size(job).1);
     }
-    let holders = tasks.iter().filter(|task| holds_slot(task));
-    holders.map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64
+    holders.iter().map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64
 }
 
 pub(crate) fn reservations(template: &TaskSpec) -> Usage {

@@ -2,7 +2,7 @@
 
 use crate::{
     Inputs, NaturalOrder, Page, Parameters, Reference, SummaryError, Usage,
-    health::{Phase, SlotKey, holds_slot, slot_key},
+    health::{Phase, SlotKey, slot_key, slot_rank},
     page::node_name,
     reasons::Reason,
 };
@@ -64,7 +64,8 @@ pub fn slots(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<SlotRo
     let mut slots = match (service, parameters.node(view)?) {
         (_, Some(node)) => {
             let is_match = |task: &Task| task.service_id.is_some_and(|id| service.is_none_or(|service| service == id));
-            let tasks = state.tasks_of_node(node.id()).filter(|task| !task.status.state.is_terminal() && is_match(task) && view.shows_task(task));
+            let tasks =
+                state.tasks_of_node(node.id()).filter(|task| !task.status.state.is_terminal() && is_match(task) && view.shows_task(task));
             group_slots(tasks)
         }
         (Some(service), None) => group_slots(state.tasks_of_service(service)),
@@ -104,15 +105,15 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<TaskDetail
     })
 }
 
-/// The task that holds a slot goes before a newer one that an update has abandoned.
 pub(crate) fn group_slots<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec<Slot<'a>> {
-    let rank = |task: &Task| (holds_slot(task), task.created_at, task.id);
     let mut positions = IdMap::<(&Option<ServiceId>, SlotKey), usize>::default();
     let mut slots = Vec::<Slot<'_>>::new();
     for task in tasks {
         let position = *positions.entry((&task.service_id, slot_key(task))).or_insert(slots.len());
         match slots.get_mut(position) {
-            Some(slot) => *slot = Slot { newest: std::cmp::max_by_key(slot.newest, task, |task| rank(task)), earlier: slot.earlier + 1 },
+            Some(slot) => {
+                *slot = Slot { newest: std::cmp::max_by_key(slot.newest, task, |task| slot_rank(task)), earlier: slot.earlier + 1 }
+            }
             None => slots.push(Slot { newest: task, earlier: 0 }),
         }
     }
@@ -121,7 +122,8 @@ pub(crate) fn group_slots<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Vec
 
 fn list_history(inputs: &Inputs<'_>, newest: &Task) -> Vec<TaskRow> {
     let tasks = newest.service_id.into_iter().flat_map(|id| inputs.view.state.tasks_of_service(id));
-    let mut earlier: Vec<_> = tasks.filter(|task| slot_key(task) == slot_key(newest) && task.id != newest.id && inputs.view.shows_task(task)).collect();
+    let mut earlier: Vec<_> =
+        tasks.filter(|task| slot_key(task) == slot_key(newest) && task.id != newest.id && inputs.view.shows_task(task)).collect();
     earlier.sort_by_key(|task| Reverse((task.created_at, task.id)));
     earlier.into_iter().take(HISTORY_MAX).map(|task| TaskRow::new(inputs, task)).collect()
 }

@@ -1,6 +1,6 @@
 //! Holds the dependencies that all API handlers share.
 
-use super::{audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks};
+use super::{audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks, summaries::Summarizer};
 use crate::{
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
@@ -57,6 +57,7 @@ pub struct Context {
     /// Serializes the writes of browser sessions, and of the settings that end them all.
     pub(super) sessions_lock: Arc<Mutex<()>>,
     pub(super) policy_locks: Arc<PolicyLocks>,
+    pub(super) summarizer: Arc<Summarizer>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
     pub(super) node_access: Option<NodeAccess>,
@@ -80,6 +81,7 @@ impl Context {
             networks_lock,
             sessions_lock: Arc::default(),
             policy_locks: Arc::default(),
+            summarizer: Arc::default(),
             events,
             logs,
             node_access: None,

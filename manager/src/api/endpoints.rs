@@ -9,6 +9,7 @@ use super::{
     },
     request::ApiRequest,
     status::ApiResult,
+    summaries,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
@@ -29,6 +30,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/networks/diagnose", "network.diagnose", Cluster, FanOutRead(|c, r, v| diagnose::networks(c, r, v).boxed())),
     endpoint("GET", "/swarm/doctor", "swarm.doctor", Cluster, LeaderFanOutRead(|c, _, v| doctor::check_cluster(c, &v.state).boxed())),
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)),
+    endpoint("GET", "/swarm/summaries/{id}", "summary.read", Right::Read, FanOutRead(|c, r, v| summaries::get(c, r, v).boxed())),
     endpoint("POST", "/swarm/update", "swarm.update", Cluster, Write(|c, r| swarm::update(c, r).boxed())),
     endpoint("POST", "/swarm/renew-expired", "swarm.renew-expired", Cluster, Stream(swarm::renew_expired)).never_forwarded(),
     endpoint("POST", "/swarm/backup", "backup.read", Cluster, Read(backup::stream)).never_forwarded(),
@@ -106,7 +108,7 @@ pub(super) enum Handler {
     Stream(fn(&Context, &ApiRequest, &View) -> ApiResult),
     /// Runs on this manager, on a linearizable state.
     Read(fn(&Context, &ApiRequest, &View) -> ApiResult),
-    /// Like `Read`, and also waits for responses from the nodes.
+    /// Like `Read`, and also waits for responses from the nodes or for another thread.
     FanOutRead(for<'a> fn(&'a Context, &'a ApiRequest, &'a View) -> BoxFuture<'a, ApiResult>),
     /// Runs on the leader, on a linearizable state.
     LeaderRead(fn(&Context, &ApiRequest, &View) -> ApiResult),

@@ -19,6 +19,7 @@ use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
 use swarm_protocol::{NO_LEADER, headers};
+use swarm_summary::SummaryError;
 use swarm_types::{
     ApiVersion, MalformedLabel, NodeId, ServiceId,
     access::Right,
@@ -151,6 +152,8 @@ pub enum ApiError {
     Filter(#[from] FilterError),
     #[error(transparent)]
     Resolve(#[from] ResolveError),
+    #[error(transparent)]
+    SummaryParameter(SummaryError),
     #[error(transparent)]
     Unsupported(#[from] UnsupportedFeature),
     #[error(transparent)]
@@ -327,6 +330,7 @@ impl ApiError {
             Self::Body(_)
             | Self::Decode(_)
             | Self::Query(_)
+            | Self::SummaryParameter(_)
             | Self::Filter(_)
             | Self::EventTimes { .. }
             | Self::Logs(_)
@@ -410,6 +414,16 @@ impl ApiError {
         match self.wire_format() {
             WireFormat::Rpc(code) => format!("rpc error: code = {code:?} desc = {self}"),
             WireFormat::Plain(_) => self.to_string(),
+        }
+    }
+}
+
+impl From<SummaryError> for ApiError {
+    fn from(error: SummaryError) -> Self {
+        match error {
+            SummaryError::Resolve(error) => error.into(),
+            SummaryError::Denied(denial) => denial.into(),
+            SummaryError::InvalidParameter { .. } | SummaryError::MissingParameter(_) => Self::SummaryParameter(error),
         }
     }
 }

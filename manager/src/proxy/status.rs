@@ -19,6 +19,7 @@ use std::{
 use swarm_planner::service_status;
 use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
+use swarm_summary::problems::NO_HEALTHY_TASK;
 use swarm_template::human;
 use swarm_types::{
     CERTIFICATE_LABEL, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity, Timestamp,
@@ -141,7 +142,7 @@ impl StatusView<'_> {
         let name = self.service_name(id);
         let finding = if tasks.desired_tasks == 0 { Finding::warning } else { Finding::error };
         let advice = format!("See `swarm service ps --no-trunc {name}`");
-        (tasks.running_tasks == 0).then(|| finding(ROUTE_CHECK, format!("service {name} has no healthy task"), advice))
+        (tasks.running_tasks == 0).then(|| finding(ROUTE_CHECK, format!("service {name} {NO_HEALTHY_TASK}"), advice))
     }
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {

@@ -167,12 +167,7 @@ impl NodeSource {
         }
     }
 
-    fn next(
-        &mut self,
-        request: &PlacementRequest<'_>,
-        loads: &Loads,
-        filter_failures: &mut FilterFailures,
-    ) -> Option<NodeChoice> {
+    fn next(&mut self, request: &PlacementRequest<'_>, loads: &Loads, filter_failures: &mut FilterFailures) -> Option<NodeChoice> {
         match self {
             Self::Queue(queue) => queue.next(request, loads, filter_failures),
             Self::Tree(tree) => tree.next(request, loads, filter_failures),

@@ -59,7 +59,9 @@ fn check_status(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
         NodeState::Ready if node.api.description.engine.unresponsive => {
             Some(Finding::error("engine", "the engine does not respond, so the node gets no new tasks", "Restart dockerd on the host"))
         }
-        NodeState::Ready => (!status.message.is_empty()).then(|| Finding::warning("status", &status.message, "Run `swarm doctor` on the host")),
+        NodeState::Ready => {
+            (!status.message.is_empty()).then(|| Finding::warning("status", &status.message, "Run `swarm doctor` on the host"))
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 mod cluster;
 mod service;
 
-use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, reasons::to_sentence};
+use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, lists::route_matches, reasons::to_sentence};
 use serde::Serialize;
 use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_state::Service;
@@ -33,11 +33,18 @@ impl Problem {
 }
 
 /// `routes` has only the routes of the view. `findings` are the doctor's, without those about tasks and routes.
-pub fn list(inputs: &Inputs<'_>, parameters: &Parameters, routes: &RouteList, findings: &[&Finding]) -> Result<Page<Problem>, SummaryError> {
+pub fn list(
+    inputs: &Inputs<'_>,
+    parameters: &Parameters,
+    routes: &RouteList,
+    findings: &[&Finding],
+) -> Result<Page<Problem>, SummaryError> {
     let view = inputs.view;
     let service = parameters.service(view)?;
     let node = parameters.node(view)?.map(|node| node.id());
-    let is_match = |other: &Service| service.is_none_or(|service| service.id == other.id) && parameters.matches_stack(stack_of(&other.current.spec.labels));
+    let is_match = |other: &Service| {
+        service.is_none_or(|service| service.id == other.id) && parameters.matches_stack(stack_of(&other.current.spec.labels))
+    };
     // The problems of nodes come first, because they often cause those of services.
     let mut problems = Vec::new();
     if view.principal.rights.cluster && service.is_none() && parameters.get("stack").is_none() {
@@ -47,9 +54,11 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters, routes: &RouteList, fi
         problems.extend(service::list(inputs, is_match));
         let mut messages = BTreeSet::new();
         let faulty = routes.routes.iter().filter(|route| !route.problems.is_empty());
-        for route in faulty.filter(|route| view.state.service_named(&route.service).is_some_and(|owner| is_match(owner))) {
+        for route in faulty.filter(|route| route_matches(view, parameters, service, route)) {
             let name = if route.host.is_empty() { &route.service } else { &route.host };
-            for finding in route.problems.iter().filter(|finding| !finding.message.ends_with(NO_HEALTHY_TASK) && messages.insert(&finding.message)) {
+            for finding in
+                route.problems.iter().filter(|finding| !finding.message.ends_with(NO_HEALTHY_TASK) && messages.insert(&finding.message))
+            {
                 let subject = if finding.check == "route" { "route" } else { "certificate" };
                 let title = format!("The {subject} of {name} needs attention");
                 problems.push(Problem::from_finding(title, finding, Some(Reference::new(Kind::Route, name, name))));

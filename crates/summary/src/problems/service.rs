@@ -107,7 +107,8 @@ fn describe_update(inputs: &Inputs<'_>, service: &Service) -> Option<Problem> {
         }
         _ => return None,
     };
-    let tasks = inputs.view.state.tasks_of_service(service.id).filter(|task| ended_by_itself(task) && Some(task.created_at) >= update.started_at);
+    let tasks =
+        inputs.view.state.tasks_of_service(service.id).filter(|task| ended_by_itself(task) && Some(task.created_at) >= update.started_at);
     let is_paused = severity == Severity::Error;
     let failed = tasks.filter(|task| (task.spec == service.current.template) == is_paused).max_by_key(|task| (task.created_at, task.id));
     let cause = match failed {

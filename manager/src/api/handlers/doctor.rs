@@ -9,8 +9,9 @@ use crate::{
     store::Peer,
 };
 use http::StatusCode;
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 use swarm_pki::RootBundle;
+use swarm_planner::{SLOW_START, is_slow_start};
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, State, Task};
 use swarm_template::human;
@@ -18,8 +19,6 @@ use swarm_types::{Finding, NodeState, TaskState, Timestamp};
 
 /// The default lifetime of a node certificate. It leaves time for a rotation that waits for nodes that are down.
 const ROOT_DAYS_MIN: u64 = 90;
-/// A task without an error counts as waiting after this time in one state.
-const SLOW_START: Duration = Duration::from_secs(60);
 
 pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult {
     let now = crate::now();
@@ -39,7 +38,7 @@ pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult
     json(StatusCode::OK, &findings)
 }
 
-fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
+pub(in crate::api) fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
     let voters = peers.iter().filter(|peer| peer.voter);
     let unreachable: Vec<_> = voters.clone().filter(|peer| peer.reachable == Some(false)).map(|peer| peer.addr.as_str()).collect();
     let total = voters.count();
@@ -59,7 +58,7 @@ fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
     std::iter::once(quorum).chain(learners).collect()
 }
 
-fn check_root(pem: &str, now: Timestamp) -> Finding {
+pub(in crate::api) fn check_root(pem: &str, now: Timestamp) -> Finding {
     const ADVICE: &str = "Run `swarm ca --rotate`";
     let days = match RootBundle::from_pem(pem) {
         Ok(roots) => Timestamp::from_system(roots.not_after()).since(now).as_secs() / 86_400,
@@ -115,15 +114,14 @@ fn wait_reason(task: &Task, last_error: Option<&str>, now: Timestamp) -> Option<
     match last_error {
         _ if !task.status.err.is_empty() => Some(task.status.err.clone()),
         Some(error) if task.start_after.is_some_and(|start| start > now) => Some(format!("restart delay after a failure ({error})")),
-        // A restart delay or an update holds the task back on purpose.
-        _ if state == task.desired_state => None,
-        _ => (now.since(task.updated_at) > SLOW_START).then(|| format!("{state} for more than {} s", SLOW_START.as_secs())),
+        _ => is_slow_start(task, now).then(|| format!("{state} for more than {} s", SLOW_START.as_secs())),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
     use swarm_types::{NodeId, Severity, SpecId, TaskId};
 
     #[test]

@@ -10,28 +10,20 @@ use crate::api::{
     status::{ApiResult, empty, json},
 };
 use http::StatusCode;
-use std::{collections::BTreeSet, sync::Arc};
-use swarm_access::{PolicyError, View, check_stack, describe_update, stack_usage, update_policy};
-use swarm_state::{Change, Guard, Object, State, Table};
-use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate, StackStatus, stack_of};
+use std::sync::Arc;
+use swarm_access::{PolicyError, View, check_stack, describe_update, update_policy};
+use swarm_state::{Change, Guard, Object, Table};
+use swarm_summary::stacks::{describe_stack, find_stack, group_services};
+use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
 
-pub(crate) fn list(_: &Context, _: &ApiRequest, View { state, principal }: &View) -> ApiResult {
-    require_cluster(state)?;
-    let mut names: BTreeSet<&str> = principal.rights.stacks.iter().map(String::as_str).collect();
-    if principal.rights.cluster {
-        names.extend(state.access().policies().map(|policy| policy.name.as_str()));
-        names.extend(state.services().filter_map(|service| stack_of(&service.current.spec.labels)));
-    }
-    let stacks = names.into_iter().map(|name| describe_stack(state, name));
-    json(StatusCode::OK, &stacks.filter(|stack| stack.services > 0 || stack.policy.is_some()).collect::<Vec<_>>())
+pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &group_services(view).into_keys().map(|name| describe_stack(&view.state, name)).collect::<Vec<_>>())
 }
 
 pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    let stack = describe_stack(&view.state, visible_stack(view, request)?);
-    if stack.services == 0 && stack.policy.is_none() && stack.usage.values().all(|used| *used == 0) {
-        return Err(not_found("stack", request));
-    }
-    json(StatusCode::OK, &stack)
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &find_stack(view, &request.target)?)
 }
 
 pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -74,12 +66,6 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::NO_CONTENT))
-}
-
-fn describe_stack(state: &State, name: &str) -> StackStatus {
-    let policy = state.access().policy(name).map(|policy| &**policy);
-    let services = state.stack_objects(name).filter(|object| object.as_service().is_some()).count() as u64;
-    StackStatus { name: name.to_owned(), services, usage: stack_usage(state, name, policy), policy: policy.cloned() }
 }
 
 fn visible_stack<'a>(view: &View, request: &'a ApiRequest) -> ApiResult<&'a str> {

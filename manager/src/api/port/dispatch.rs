@@ -97,6 +97,7 @@ async fn serve_route(
         context,
         view: View { state, principal },
         subject: client.subject,
+        limits: Arc::clone(&port.limits),
         caller: client.caller.clone(),
         action: route.action,
         target: target.to_owned(),

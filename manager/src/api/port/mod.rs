@@ -22,6 +22,7 @@ mod browser;
 pub(super) mod containers;
 pub(super) mod routes;
 mod system;
+mod watch;
 
 pub use browser::files::WebFile;
 

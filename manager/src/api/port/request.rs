@@ -1,6 +1,9 @@
 //! Holds what a handler of `ROUTES` knows of its request.
 
-use super::open_request::{OpenRequest, Watchdog};
+use super::{
+    limits::Limits,
+    open_request::{OpenRequest, Watchdog},
+};
 use crate::api::{Context, audit};
 use axum::body::Body;
 use http::Request;
@@ -15,6 +18,7 @@ pub(super) struct PortRequest {
     /// The client has the right of the route in this state.
     pub(super) view: View,
     pub(super) subject: Subject,
+    pub(super) limits: Arc<Limits>,
     pub(super) caller: Caller,
     pub(super) action: &'static str,
     /// The value of `{id}` or `{name}` in the path.

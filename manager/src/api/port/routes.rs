@@ -5,7 +5,7 @@ use super::{
     browser::session::{self, SESSION_PATH},
     containers::{describe, distribution, exec, relay, terminal},
     request::PortRequest,
-    system,
+    system, watch,
 };
 use crate::api::status::ApiResult;
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -19,6 +19,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("GET", "/info", "info", Right::Read, |call| system::info(call).boxed()),
     route("POST", "/swarm/login", LOGIN_ACTION, Right::Read, |call| system::login(call).boxed()),
     route("GET", SESSION_PATH, "session.inspect", Right::Read, |call| session::inspect(call).boxed()).without_leader(),
+    route("GET", "/swarm/watch", "summary.watch", Right::Read, |call| watch::accept(call).boxed()),
     route("GET", "/networks/none", "network.inspect", Right::Read, |_| system::engine_network("none").boxed()),
     route("GET", "/networks/host", "network.inspect", Right::Read, |_| system::engine_network("host").boxed()),
     route("GET", "/networks/bridge", "network.inspect", Right::Read, |_| system::engine_network("bridge").boxed()),

@@ -25,6 +25,8 @@ const EXPECTATIONS: &str = "
     GET /swarm/networks/diagnose root 200 403
     GET /swarm/doctor root 200 403
     GET /swarm/routes viewer 200 200
+    GET /swarm/summaries/{id} viewer 200 200
+    GET /swarm/watch viewer 400 400
     POST /swarm/update root 200 403
     POST /swarm/renew-expired root 200 403
     POST /swarm/backup root 200 403
@@ -173,6 +175,7 @@ impl Shop {
             _ if !route.contains('{') => vec![""],
             (_, Some([name, id])) => vec![name, id, &id[..12], &id[..1]],
             ("nodes", _) => vec!["w2"],
+            ("summaries", _) => vec!["services"],
             ("stacks", _) => vec!["shop"],
             _ => vec!["nginx"],
         }

@@ -1,0 +1,64 @@
+//! Lists the summaries by name, and gives each its inputs.
+
+use super::{Snapshot, events};
+use crate::api::{
+    ApiError, Context,
+    handlers::{doctor, users},
+    resolve::ResolveError,
+    status::ApiResult,
+};
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+use swarm_access::{Principal, View};
+use swarm_engine_api::Query;
+use swarm_summary::{Inputs, Kind, ManagerState, Parameters, lists, map, nodes, overview, problems, search, services, stacks, tasks};
+use swarm_types::Finding;
+
+/// `snapshot` was taken for the rights of `principal`.
+pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snapshot, name: &str, query: Query) -> ApiResult<Box<RawValue>> {
+    let parameters = &Parameters::parse(query)?;
+    let view = &View { state: snapshot.state.clone(), principal: principal.clone() };
+    let peers = snapshot.peers.iter();
+    let managers: Vec<_> = peers
+        .map(|peer| ManagerState { node: peer.node_id, is_leader: peer.leader, is_reachable: peer.reachable != Some(false) })
+        .collect();
+    let inputs =
+        &Inputs { view, now: snapshot.now, usage: &swarm_summary::LatestUsage::default(), tally: &snapshot.tally, managers: &managers };
+    match name {
+        "overview" => encode(overview::build(inputs)),
+        "problems" => {
+            let of_cluster = check_cluster(snapshot);
+            encode(problems::list(inputs, parameters, &snapshot.routes, &of_cluster.iter().collect::<Vec<_>>())?)
+        }
+        "events" => encode(events::list(&context.events, view, parameters)),
+        "map" => encode(map::build(inputs, parameters)?),
+        "search" => encode(search::find(view, parameters, &snapshot.routes)),
+        "stacks" => encode(stacks::list(inputs, parameters)?),
+        "stack" => encode(stacks::detail(inputs, parameters)?),
+        "services" => encode(services::list(inputs, parameters)?),
+        "service" => encode(services::detail(inputs, parameters)?),
+        "slots" => encode(tasks::slots(inputs, parameters)?),
+        "task" => encode(tasks::detail(inputs, parameters)?),
+        "nodes" => encode(nodes::list(inputs, parameters)?),
+        "node" => encode(nodes::detail(inputs, parameters)?),
+        "drain" => encode(nodes::drain(inputs, parameters)?),
+        "networks" => encode(lists::objects(view, parameters, Kind::Network)?),
+        "secrets" => encode(lists::objects(view, parameters, Kind::Secret)?),
+        "configs" => encode(lists::objects(view, parameters, Kind::Config)?),
+        "routes" => encode(lists::routes(view, parameters, &snapshot.routes)?),
+        "users" => encode(lists::users(view, parameters)?),
+        "audit" => encode(lists::audit(view, parameters)?),
+        _ => Err(ResolveError::NotFound { kind: "summary", input: name.to_owned() }.into()),
+    }
+}
+
+pub(super) fn encode(value: impl Serialize) -> ApiResult<Box<RawValue>> {
+    to_raw_value(&value).map_err(|error| ApiError::Encode(error.to_string()))
+}
+
+fn check_cluster(Snapshot { state, now, peers, .. }: &Snapshot) -> Vec<Finding> {
+    let mut findings = doctor::check_quorum(peers);
+    findings.extend(state.cluster().map(|cluster| doctor::check_root(&cluster.api.tls_info.trust_root, *now)));
+    findings.extend(users::check_credentials(state, *now));
+    findings
+}

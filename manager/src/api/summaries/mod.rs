@@ -1,0 +1,62 @@
+//! Feeds `crates/summary` with the state of this manager, for single requests and for the subscriptions of `port/watch.rs`.
+//!
+//! Invariants:
+//! - All summaries together use at most one thread, which is none of the runtime's. Clients take turns (`work_queue.rs`).
+//! - Only clients with equal rights share a [`Snapshot`], and a snapshot exists only while a client holds it.
+
+mod catalog;
+mod events;
+mod peers;
+mod snapshot;
+mod subscription;
+mod work_queue;
+
+pub(super) use snapshot::Snapshot;
+pub(super) use subscription::{QueryResult, Subscription};
+pub(super) use work_queue::RateBudget;
+
+use super::{
+    Context,
+    commit::require_cluster,
+    request::ApiRequest,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
+use std::sync::Arc;
+use swarm_access::{Principal, View};
+
+#[derive(Default)]
+pub(super) struct Summarizer {
+    queue: work_queue::WorkQueue,
+    snapshots: snapshot::SnapshotCache,
+    peers: peers::PeerCache,
+}
+
+pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let snapshot = take_snapshot(context, &view.principal, view.state.last_change()).await?;
+    let name = request.target.clone();
+    let query = request.query.clone();
+    let work = move |context: &Context, principal: &Principal| catalog::compute(context, principal, &snapshot, &name, query);
+    json(StatusCode::OK, &run_in_turn(context, &view.principal, work).await??)
+}
+
+/// Returns a recent snapshot that includes the change with this log index.
+pub(super) async fn take_snapshot(context: &Context, principal: &Principal, change: u64) -> ApiResult<Arc<Snapshot>> {
+    let peers = context.summarizer.peers.current(context).await;
+    run_in_turn(context, principal, move |context, principal| {
+        context.summarizer.snapshots.get(View { state: context.store.state(), principal: principal.clone() }, peers, change)
+    })
+    .await
+}
+
+/// Runs `work` on the thread of the summaries.
+pub(super) async fn run_in_turn<T: Send + 'static>(
+    context: &Context,
+    principal: &Principal,
+    work: impl FnOnce(&Context, &Principal) -> T + Send + 'static,
+) -> ApiResult<T> {
+    let own_context = context.clone();
+    let own_principal = principal.clone();
+    context.summarizer.queue.run(principal, move || work(&own_context, &own_principal)).await
+}

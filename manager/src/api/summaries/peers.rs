@@ -1,0 +1,76 @@
+//! Tells a follower which managers the leader reaches.
+
+use crate::{
+    api::Context,
+    store::{Leadership, Peer},
+};
+use axum::body::{Body, to_bytes};
+use http::Request;
+use std::{
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+use swarm_engine_api::with_parameter;
+use swarm_types::{Node, NodeId, Reachability, RemoteManager, limits::OPERATOR_BATCH_BYTES_MAX};
+use tokio::time::{Instant, timeout};
+
+/// Also the timeout of a request, so at most one is open.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(2500);
+/// A summary uses the earlier response after this time, so a leader that does not respond delays no screen.
+const RESPONSE_WAIT: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub(super) struct PeerCache(Mutex<LeaderReport>);
+
+#[derive(Default)]
+struct LeaderReport {
+    requested_at: Option<Instant>,
+    unreachable: Vec<NodeId>,
+}
+
+impl PeerCache {
+    pub(super) async fn current(&self, context: &Context) -> Vec<Peer> {
+        let leadership = context.store.leadership().borrow().clone();
+        match leadership {
+            Leadership::Local { .. } => return context.store.peers(),
+            Leadership::Other(leader) if self.begin_refresh() => {
+                drop(timeout(RESPONSE_WAIT, tokio::spawn(refresh(context.clone(), leader))).await)
+            }
+            Leadership::Other(_) | Leadership::None => {}
+        }
+        let mut peers = context.store.peers();
+        peers.iter_mut().for_each(|peer| peer.reachable = Some(peer.leader || !self.lock().unreachable.contains(&peer.node_id)));
+        peers
+    }
+
+    fn begin_refresh(&self) -> bool {
+        let mut report = self.lock();
+        let is_due = report.requested_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
+        if is_due {
+            report.requested_at = Some(Instant::now());
+        }
+        is_due
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LeaderReport> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+}
+
+async fn refresh(context: Context, leader: RemoteManager) {
+    match timeout(REFRESH_INTERVAL, fetch_unreachable(&context, &leader)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(unreachable) => context.summarizer.peers.lock().unreachable = unreachable,
+        Err(error) => tracing::debug!(%error, "could not ask the leader which managers it reaches"),
+    }
+}
+
+async fn fetch_unreachable(context: &Context, leader: &RemoteManager) -> Result<Vec<NodeId>, axum::BoxError> {
+    let query = with_parameter("", "filters", r#"{"role":{"manager":true}}"#);
+    let response = context.forward.forward(leader, Request::get(format!("/nodes{query}")).body(Body::empty())?).await?;
+    if !response.status().is_success() {
+        return Err(format!("the leader responded with {}", response.status()).into());
+    }
+    let nodes: Vec<Node> = serde_json::from_slice(&to_bytes(response.into_body(), OPERATOR_BATCH_BYTES_MAX).await?)?;
+    let is_unreachable = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Unreachable);
+    Ok(nodes.iter().filter(is_unreachable).map(|node| node.id).collect())
+}

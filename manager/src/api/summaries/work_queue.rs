@@ -1,0 +1,95 @@
+//! Bounds the processor time of summaries, and divides it between the clients.
+
+use crate::api::{ApiError, status::ApiResult};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+use swarm_access::{Principal, PrincipalName};
+use tokio::{sync::Mutex, time::Instant};
+
+/// A lane gets at most this fraction of the time, after its burst.
+const SHARE_DIVISOR: u32 = 4;
+/// Covers many first screens of a large cluster.
+const WORK_BURST: Duration = Duration::from_secs(3);
+
+/// A token bucket whose tokens are time.
+pub(in crate::api) struct RateBudget {
+    repaid_at: Instant,
+    burst: Duration,
+}
+
+impl RateBudget {
+    pub(in crate::api) fn new(burst: Duration) -> Self {
+        Self { repaid_at: Instant::now(), burst }
+    }
+
+    pub(in crate::api) fn charge(&mut self, cost: Duration) {
+        self.repaid_at = self.repaid_at.max(Instant::now()) + cost;
+    }
+
+    /// Returns the time until the debt is within the burst.
+    pub(in crate::api) fn delay(&self) -> Duration {
+        self.repaid_at.saturating_duration_since(Instant::now() + self.burst)
+    }
+
+    pub(in crate::api) async fn wait(&self) {
+        if !self.delay().is_zero() {
+            tokio::time::sleep(self.delay()).await;
+        }
+    }
+}
+
+/// The clients of a stack share a lane, because its admin or deployer can create any number of them.
+#[derive(PartialEq, Eq, Hash)]
+enum LaneKey {
+    Client(String),
+    Stack { name: Option<String>, of_tasks: bool },
+}
+
+/// Each lane has at most one job in the queue of the thread. The limits of the port bound the jobs that wait for a lane.
+#[derive(Default)]
+pub(super) struct WorkQueue {
+    lanes: std::sync::Mutex<HashMap<LaneKey, Arc<Mutex<RateBudget>>>>,
+    thread: Arc<Mutex<()>>,
+}
+
+impl WorkQueue {
+    /// A job that has started finishes and is charged, even if the future is dropped.
+    pub(super) async fn run<T: Send + 'static>(&self, principal: &Principal, work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+        let mut budget = self.lane(principal).lock_owned().await;
+        budget.wait().await;
+        let thread = Arc::clone(&self.thread).lock_owned().await;
+        let job = crate::blocking::run(move || {
+            let start = Instant::now();
+            let result = work();
+            budget.charge(start.elapsed() * SHARE_DIVISOR);
+            drop(thread);
+            result
+        });
+        job.await.map_err(|error| ApiError::Encode(error.to_string()))
+    }
+
+    fn lane(&self, Principal { name, rights }: &Principal) -> Arc<Mutex<RateBudget>> {
+        let key = match rights.cluster {
+            true => LaneKey::Client(name.to_string()),
+            false => LaneKey::Stack { name: rights.stacks.first().cloned(), of_tasks: matches!(name, PrincipalName::ServiceAccount(_)) },
+        };
+        let now = Instant::now();
+        let mut lanes = self.lanes.lock().expect("the lock is not poisoned");
+        lanes.retain(|_, lane| Arc::get_mut(lane).is_none_or(|unused| unused.get_mut().repaid_at > now));
+        Arc::clone(lanes.entry(key).or_insert_with(|| Arc::new(Mutex::new(RateBudget::new(WORK_BURST * SHARE_DIVISOR)))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_over_its_budget_delays_only_itself() {
+        let queue = WorkQueue::default();
+        let [eve, ann] = ["eve", "ann"].map(|name| Principal { name: PrincipalName::User(name.into()), ..Principal::local() });
+        queue.lane(&eve).lock().await.charge(WORK_BURST * SHARE_DIVISOR + Duration::from_secs(7));
+        let start = Instant::now();
+        let waited = move || start.elapsed().as_secs();
+        assert_eq!(tokio::try_join!(queue.run(&eve, waited), queue.run(&ann, waited)).unwrap(), (7, 0));
+    }
+}
