@@ -10,6 +10,8 @@
   import { notifyError } from "../lib/toast.svelte";
 
   const SHELL = ["sh", "-c", "command -v bash >/dev/null && exec bash || exec sh"];
+  /** With its default sequence, the engine holds Ctrl+P back. */
+  const DETACH_KEYS = "ctrl-^,ctrl-^,ctrl-_";
   const INPUT_FRAME_BYTES = 16 << 10;
   /** A browser cannot slow the sender down, so the terminal drops the output beyond this backlog. */
   const BACKLOG_BYTES_MAX = 4 << 20;
@@ -69,7 +71,7 @@
   async function connect() {
     status = "connecting";
     const streams = { Tty: true, AttachStdin: true, AttachStdout: true, AttachStderr: true, ConsoleSize: [terminal.rows, terminal.cols] };
-    const body = { ...streams, Cmd: program.trim() ? split(program) : SHELL, Env: ["TERM=xterm-256color"] };
+    const body = { ...streams, Cmd: program.trim() ? split(program) : SHELL, Env: ["TERM=xterm-256color"], DetachKeys: DETACH_KEYS };
     const { Id } = await request<{ Id: string }>("POST", `/containers/${container}/exec`, body);
     if (status !== "connecting") return;
     const socket = openSocket(`/exec/${Id}/ws`);
