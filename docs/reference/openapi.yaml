@@ -66,6 +66,158 @@ paths:
         "429": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/login-links:
+    post:
+      operationId: createLoginLink
+      x-served-by: manager
+      summary: Issue a link that logs one browser in
+      description: >-
+        The link works once, within five minutes. The API port must be on. A service account gets no link.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                User: {type: string, description: Empty for the client itself. Another user needs the right to rotate that user.}
+      responses:
+        "201":
+          description: The link.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  URLs: {type: array, items: {type: string}, description: The first one is preferred.}
+                  ExpiresAt: {type: string, format: date-time}
+                  User: {type: string, description: The name in the audit log.}
+                  UsesProxy: {type: boolean, description: Whether the first URL has the host in `API.UIHost` of the settings.}
+                  Fingerprint: {type: string, description: The SHA-256 of the certificate of the API port.}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+  /swarm/session:
+    post:
+      operationId: logInBrowser
+      x-served-by: manager
+      summary: Turn a link into a session
+      description: >-
+        Only the API port serves it, without a credential. Later requests need the cookie, and the key in `X-Swarm-Session-Key`.
+        A WebSocket offers the subprotocols `swarm` and `key.KEY` instead. The login, writes and WebSockets need a matching `Origin`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Code: {type: string, description: The fragment of the link.}
+      responses:
+        "200":
+          description: The key. `Set-Cookie` has the cookie.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Key: {type: string}
+        "401": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "429": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+    get:
+      operationId: inspectSession
+      x-served-by: manager
+      summary: Describe the client and its manager
+      description: >-
+        Only the API port serves it. It needs no leader.
+      responses:
+        "200":
+          description: The session.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  User: {type: string}
+                  Rights: {$ref: "#/components/schemas/Rights"}
+                  Granted: {type: array, items: {type: string}}
+                  Manager: {type: string, description: The host name of the manager that responds.}
+                  HasQuorum: {type: boolean}
+                  Managers: {type: array, items: {type: object, properties: {Name: {type: string}, URL: {type: string}}}}
+        "401": {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: logOutBrowser
+      x-served-by: manager
+      summary: End the session of the request
+      description: >-
+        It also ends the links and the sessions that this session has requested.
+      responses:
+        "204":
+          description: The client has no session now.
+        "401": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+  /swarm/sessions:
+    delete:
+      operationId: removeSessions
+      x-served-by: manager
+      summary: End all links and sessions of a user
+      description: >-
+        The default is the client itself. Another user needs the right to rotate that user.
+      parameters:
+        - {name: user, in: query, schema: {type: string}}
+      responses:
+        "204":
+          description: The user has no session now.
+        "403": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+  /swarm/sessions/create:
+    post:
+      operationId: createSession
+      x-served-by: manager
+      summary: Store the session of a link
+      description: >-
+        Managers call it for `POST /swarm/session`. The API port does not serve it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                Code: {type: string, description: The fragment of the link.}
+      responses:
+        "201":
+          description: The secrets of the session.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Key: {type: string}
+                  Cookie: {type: string}
+                  ExpiresAt: {type: string, format: date-time}
+        "401": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+  /exec/{id}/ws:
+    get:
+      operationId: startTerminal
+      x-served-by: manager
+      summary: Start an exec with a TTY on a WebSocket
+      description: >-
+        Only the API port serves it. Both sides send binary messages of at most 256 KiB. The close code is 1000 only if the process
+        has ended. If the client leaves first, the process receives Ctrl-C and Ctrl-D.
+      parameters:
+        - {name: id, in: path, required: true, schema: {type: string}}
+      responses:
+        "101":
+          description: The WebSocket is open.
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
   /swarm/users:
     get:
       operationId: listUsers

@@ -85,3 +85,15 @@ proptest! {
         prop_assert_eq!(&normalize_host(&host), &host);
     }
 }
+
+#[test]
+fn the_web_ui_precedes_a_guarded_route_with_the_highest_priority() {
+    let mut set = Cluster::new(&[routed("all", "PathPrefix(`/`)", "")]).set;
+    set.routes[0].priority = i64::MAX;
+    set.routes[0].closed = Some("a guard is missing".to_owned());
+    let managers = swarm_routing::ManagerPorts { hosts: Vec::new(), port: 2376, ca_certificate: String::new() };
+    set.add_web_ui("ui.test", &managers, &Default::default());
+    let cluster =
+        Cluster { table: swarm_routing::RouteTable::new(set.routes.iter().map(|route| (route.clone().into(), route.clone()))), set };
+    assert_eq!(["ui.test/", "ui.test/a%2Fb", "other.test/"].map(|url| cluster.outcome(url)), ["(web-ui)", "(web-ui)", "503"]);
+}

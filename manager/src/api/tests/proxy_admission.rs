@@ -74,3 +74,17 @@ async fn a_route_needs_a_network_that_the_proxy_reaches() {
     assert_eq!(world.post("/services/create", &routed("web", "shop.example.com")).await.0, StatusCode::CREATED);
     assert!(message(&world.delete("/networks/ingress").await.1).contains("depends on it"));
 }
+
+#[tokio::test]
+async fn the_web_ui_and_a_service_never_share_a_host() {
+    let world = world_with_ingress().await;
+    let settings = |host| json!({"Proxy": {"Enabled": true}, "API": {"Enabled": true, "UIHost": host}});
+    assert_eq!(world.post("/services/create", &routed("shop", "shop.test:80")).await.0, StatusCode::CREATED);
+    for (host, status) in [("shop.test", 400), ("*.test", 400), ("10.0.0.1", 400), ("ui.test", 200)] {
+        assert_eq!(update_swarm(&world, settings(host)).await.0, status, "{host}");
+    }
+    let refusal = world.post("/services/create", &routed("other", "ui.test:80")).await.1;
+    assert!(refusal.to_string().contains("the web UI already has the host ui.test"), "{refusal}");
+    assert_eq!(world.get("/swarm/routes").await.1["Routes"][1]["Service"], "(web-ui)");
+    assert!(world.post("/swarm/login-links", &json!({})).await.1["URLs"][0].as_str().unwrap().starts_with("https://ui.test/ui/login#"));
+}

@@ -24,6 +24,7 @@ fn config(dir: &Path, join: &[&str]) -> Config {
         raft_election_ms: vec![300, 500],
         raft_snapshot_interval: 10_000,
         raft_entries_kept: 500,
+        web_files: &[],
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests the API port over TLS on the loopback.
 
+mod browser;
 mod connections;
 mod revocation;
 mod route_table;
