@@ -4,7 +4,8 @@ use anyhow::Result;
 use std::{fmt::Write as _, fs, path::Path, process::Command};
 
 /// One figure of ours and the figures that it is compared with. The strings include their units.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Measurement {
     pub label: String,
     pub docker: Option<String>,

@@ -14,6 +14,7 @@ mod place;
 mod proxy;
 mod ps;
 mod services;
+mod web;
 mod writes;
 
 pub use hollow::lines as hollow_lines;
@@ -21,7 +22,7 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK, web::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[
