@@ -58,7 +58,7 @@ build() {
 	# The binaries are copied, because the next build restores the unoptimized ones.
 	export SWARM_BIN_DIR="$PWD/target/optimized"
 	install -D -t "$SWARM_BIN_DIR" target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager target/debug/swarm-proxy \
-		target/debug/swarm-simulation
+		target/debug/swarm-simulation target/debug/testbed
 }
 
 # Lists each failure with the command that repeats it. Succeeds if there is none.

@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         networks::changes::scenarios,
         networks::views::scenarios,
         operations::examples::scenarios,
+        operations::demo::scenarios,
         faults::host_failures::scenarios,
         services::updates::scenarios,
         faults::reboots::scenarios,

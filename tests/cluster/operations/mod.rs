@@ -1,6 +1,7 @@
 //! What an operator does: backup, recovery, upgrade, diagnosis and migration.
 
 pub(crate) mod backup;
+pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod examples;
 pub(crate) mod golden;

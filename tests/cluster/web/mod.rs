@@ -2,6 +2,8 @@
 //!
 //! The API port and the proxy are on. Each check removes its services, and leaves all managers running.
 
+mod browser;
+
 use anyhow::Result;
 use swarm_testkit::Cluster;
 use swarm_tests::TIMEOUT;
@@ -10,7 +12,16 @@ use swarm_tests::services::swarm_stdout;
 
 const API_PORT: u16 = 2376;
 
-const CHECKS: &[Check<Cluster>] = &[];
+const CHECKS: &[Check<Cluster>] = &[
+    ("a link logs one browser in, and the page is small", |cluster| browser::run(cluster, "login")),
+    ("dialogs deploy, update, roll back and scale a service", |cluster| browser::run(cluster, "deploy")),
+    ("the overview shows a failure, its cause and its log", |cluster| browser::run(cluster, "failure")),
+    ("logs are text, and the terminal takes input", |cluster| browser::run(cluster, "logs")),
+    ("a drain does what its preview says", |cluster| browser::run(cluster, "drain")),
+    ("every screen is accessible, and the keyboard searches", |cluster| browser::run(cluster, "screens")),
+    ("a viewer and a deployer get only what their roles allow", |cluster| browser::run(cluster, "roles")),
+    ("the page survives an election, a lost quorum and a restart", |cluster| browser::run(cluster, "outages")),
+];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("web", CheckOrder::Independent, set_up, CHECKS)]

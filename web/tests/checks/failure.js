@@ -1,0 +1,24 @@
+import { visit } from "../browser.js";
+import { createService, swarm } from "../cluster.js";
+import { follow, problem, see } from "../page.js";
+
+export default async function ({ logIn, checkAccessibility }) {
+  const page = await logIn();
+  await createService("crash", "--restart-delay 1h swarm-test/exit 0 3");
+  await createService("huge", "--reserve-memory 100000G swarm-test/sleep");
+  await see(problem(page, "huge runs 0 of 1 task"), /memory|resources/);
+  await see(problem(page, "crash runs 0 of 1 task"), "code 3");
+  await checkAccessibility(page);
+
+  await follow(problem(page, "crash runs"), "Show log");
+  await see(page.getByRole("log"), "ending in 0 s with code 3");
+  await follow(page, "Cluster map");
+  await see(page.getByRole("article").filter({ hasText: "Waiting for a node" }), "huge.1");
+  await checkAccessibility(page);
+
+  await visit(page, "");
+  await swarm("service rm crash huge");
+  await problem(page, /crash|huge/)
+    .first()
+    .waitFor({ state: "detached" });
+}

@@ -1,0 +1,59 @@
+import assert from "node:assert/strict";
+import { SECTIONS, visit } from "../browser.js";
+import { HOSTS, createService, runningTasks, swarm } from "../cluster.js";
+import { confirmImage, expectAbsent, follow, openDialog, press, see, seeTitle } from "../page.js";
+
+export default async function ({ logIn }) {
+  await createService("bank_vault", "--env PIN=four-two swarm-test/sleep");
+  await swarm("user create vera --role viewer --cluster --token");
+  await swarm("user create dora --role deployer --stack blog --token");
+  // This cluster has no worker.
+  await swarm("stack grant blog --managers");
+  const [task] = await runningTasks("bank_vault", 1);
+  await checkViewer(await logIn({ user: "vera" }), task);
+  await checkDeployer(await logIn({ user: "dora" }));
+}
+
+async function checkViewer(page, task) {
+  await visit(page, "services/bank_vault");
+  await see(page, task.Name);
+  await expectAbsent(page, "button", ["Scale", "Restart", "Image", "Environment", "Remove"]);
+  await expectAbsent(page, "link", ["Users", "Audit log", "Logs", /Terminal/, /Log of/]);
+  await follow(page, "Configuration");
+  await see(page, "PIN");
+  assert.doesNotMatch(await page.content(), /four-two/);
+
+  for (const path of ["services", "stacks/bank", "nodes", "nodes/h1", "networks", "secrets", "configs"]) {
+    await visit(page, path);
+    await expectAbsent(page, "button", [/^(New|Add|Remove|Drain|Demote|Labels)/]);
+  }
+  await visit(page, `tasks/${task.ID}/terminal`);
+  await see(page, "No terminal");
+  await visit(page, "audit");
+  await see(page, "Not allowed");
+
+  await swarm("user rm vera");
+  await see(page, "Your session has ended.");
+}
+
+async function checkDeployer(page) {
+  await follow(page, "Services");
+  const dialog = await openDialog(page, "New service", { Name: "web", Image: "swarm-test/web:1", "Published port": "8080:8080" });
+  await press(dialog, "Deploy");
+  await see(dialog.getByRole("alert"), "swarm stack grant");
+  await dialog.getByLabel("Published port").clear();
+  await confirmImage(dialog, "Deploy");
+  await seeTitle(page, "blog_web");
+  await see(page, "· 1 of 1 task");
+
+  for (const path of [...SECTIONS, ...HOSTS.map((host) => `nodes/${host}`)]) {
+    await visit(page, path);
+    assert.doesNotMatch(await page.content(), /bank_vault|stacks\/bank/, `/ui/${path} shows a foreign stack`);
+    await expectAbsent(page, "button", ["Drain", "Add a node", "New user"]);
+  }
+  await visit(page, "services/bank_vault");
+  await see(page, "Not found");
+  await page.keyboard.press("/");
+  await page.getByRole("combobox").fill("bank_");
+  await see(page, "Nothing matches.");
+}
