@@ -28,8 +28,10 @@ pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> 
         }
         let of_tasks = tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault));
         let problem = match (of_tasks, describe_update(inputs, service)) {
-            (Some(tasks), Some(update)) => Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks },
-            (Some(problem), None) | (None, Some(problem)) => problem,
+            (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
+                Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks }
+            }
+            (Some(problem), None) | (_, Some(problem)) => problem,
             (None, None) => continue,
         };
         problems.push((NaturalOrder(&service.current.spec.name), Problem { object: Some(Reference::service(service)), ..problem }));
@@ -46,7 +48,7 @@ fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, 
         (FaultKind::NotRestarted, Some(_)) => format!("The job {name} has failed"),
         (FaultKind::Restarting, Some(_)) => format!("The job {name} fails and tries again"),
         (_, None) if lacks_tasks => format!("{name} runs {steady} of {desired} {}", if desired == 1 { "task" } else { "tasks" }),
-        (FaultKind::Restarting, None) => format!("{name} keeps restarting"),
+        (FaultKind::Restarting, None) if task.running_since.is_some() => format!("{name} keeps restarting"),
         _ => format!("{name} waits for a new task"),
     };
     let reason = match kind {

@@ -4,6 +4,7 @@ mod browser;
 mod connections;
 mod revocation;
 mod route_table;
+mod summaries;
 mod users;
 
 use super::*;

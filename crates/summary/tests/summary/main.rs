@@ -1,0 +1,6 @@
+//! Tests the summaries of clusters that the real planner drives.
+#![cfg(test)]
+
+mod pages;
+mod problems;
+mod world;

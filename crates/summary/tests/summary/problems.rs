@@ -1,0 +1,141 @@
+use crate::world::{World, columns, replicas};
+use serde_json::json;
+use swarm_summary::{services, tasks};
+use swarm_types::{Availability, Finding, NodeState, access::UserRole};
+
+fn health(world: &World) -> Vec<String> {
+    columns(&world.get(services::list, ""), "Health Running Desired")
+}
+
+#[test]
+fn starts_updates_and_drains_are_no_problem() {
+    let mut world = World::with_nodes(3);
+    for image in ["app:1", "app:2"] {
+        world.deploy("a", image, replicas(3));
+        world.deploy("b", image, json!({"UpdateConfig": {"Order": "start-first"}}));
+        world.deploy(
+            "c",
+            image,
+            json!({"Mode": {"Global": {}}, "TaskTemplate": {"Resources": {"Reservations": {"MemoryBytes": 5_u64 << 30}}}}),
+        );
+        assert_eq!(world.run(20), [""]);
+    }
+    world.edit_node("n1", |node| node.spec.availability = Availability::Drain);
+    assert_eq!(world.run(5), [""]);
+    assert_eq!(health(&world), ["healthy | 3 | 3", "healthy | 1 | 1", "healthy | 2 | 2"]);
+}
+
+#[test]
+fn a_crash_loop_is_one_steady_problem_until_it_ends() {
+    for spec in [replicas(1), json!({"Mode": {"Global": {}}})] {
+        let mut world = World::with_nodes(1);
+        world.deploy("web", "crash", spec);
+        let first = "web runs 0 of 1 task | The container exited with code 3.";
+        assert_eq!(world.run(60), ["", first, &format!("{first} The task keeps failing.")]);
+        let id = columns(&world.problems(""), "TaskID").remove(0);
+        assert_eq!(world.get(tasks::detail, &format!("task={id}"))["Phase"], "failed");
+        world.error = None;
+        assert_eq!(world.run(25)[1..], [""]);
+    }
+}
+
+#[test]
+fn one_failure_after_a_long_run_ends_with_the_restart() {
+    let mut world = World::with_nodes(1);
+    let error = world.error.take();
+    world.deploy("web", "crash", replicas(1));
+    world.run(70);
+    world.error = error;
+    assert_eq!(world.run(7), ["", "web runs 0 of 1 task | The container exited with code 3.", ""]);
+}
+
+#[test]
+fn each_cause_has_plain_words_and_a_fix_ends_it() {
+    for (image, error, cause) in [
+        ("crash", "task: non-zero exit (137)", "probably because it ran out of memory at its limit of 64MiB."),
+        ("crash", "task: non-zero exit (137): dockerexec: unhealthy container", "The container failed its health check."),
+        ("crash", "task: non-zero exit (127)", "code 127: a command was not found."),
+        ("crash", "invalid environment variable: KEY=hunter2", "Invalid environment variable <redacted>."),
+        ("missing", "", "The image missing is not available: manifest unknown."),
+        ("exit", "", "exited with code 0, but a service must keep running."),
+        ("huge", "", "has waited more than 60 seconds for its image."),
+    ] {
+        let mut world = World::with_nodes(1);
+        world.view.principal.rights.role = UserRole::Viewer;
+        world.error = Some(error);
+        world.deploy("web", image, json!({"TaskTemplate": {"Resources": {"Limits": {"MemoryBytes": 64 << 20}}}}));
+        let texts = world.run(65);
+        assert!(texts.len() > 1 && texts[1..].iter().all(|text| text.contains(cause)), "{texts:#?}");
+        world.deploy("web", "app", replicas(1));
+        world.run(8);
+        assert_eq!(world.problem_text(""), "");
+    }
+}
+
+#[test]
+fn only_a_failure_of_a_job_is_a_problem() {
+    let mut world = World::with_nodes(2);
+    let once = json!({"RestartPolicy": {"Condition": "none"}});
+    world.deploy("a", "exit", json!({"Mode": {"ReplicatedJob": {"TotalCompletions": 3}}}));
+    world.deploy("b", "exit", json!({"Mode": {"GlobalJob": {}}}));
+    world.deploy("c", "exit", json!({"TaskTemplate": once}));
+    world.deploy("d", "exit", json!({"TaskTemplate": {"RestartPolicy": {"Delay": 40_000_000_000_u64}}}));
+    assert_eq!(world.run(50), [""]);
+    assert_eq!(health(&world)[..3], ["complete | 3 | 3", "complete | 2 | 2", "complete | 0 | 1"]);
+    world.deploy("a", "crash", json!({"Mode": {"ReplicatedJob": {}}, "TaskTemplate": once}));
+    world.run(5);
+    assert_eq!(
+        world.problem_text(""),
+        "The job a has failed | The container exited with code 3. The restart policy allows no further attempt."
+    );
+}
+
+#[test]
+fn a_paused_update_suggests_a_rollback() {
+    let mut world = World::with_nodes(1);
+    for image in ["app", "missing"] {
+        world.deploy("web", image, replicas(3));
+        world.run(10);
+    }
+    assert_eq!(columns(&world.problems(""), "Title SuggestsRollback"), ["The update of web is paused | true"]);
+    assert!(world.problem_text("").contains("The image missing is not available"));
+}
+
+#[test]
+fn an_automatic_rollback_is_reported_for_a_while() {
+    let mut world = World::with_nodes(1);
+    for image in ["app", "crash"] {
+        world.deploy("web", image, json!({"UpdateConfig": {"FailureAction": "rollback"}}));
+        world.run(15);
+    }
+    assert_eq!(world.problem_text(""), "The update of web was rolled back | The container exited with code 3.");
+    world.now = world.now.after(std::time::Duration::from_secs(900));
+    assert_eq!(world.problem_text(""), "");
+}
+
+#[test]
+fn a_node_that_is_down_explains_its_services() {
+    let mut world = World::with_nodes(2);
+    world.deploy("web", "app", replicas(2));
+    world.deploy("db", "app", json!({"TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n2"]}}}));
+    world.run(2);
+    world.edit_node("n2", |node| node.status.state = NodeState::Down);
+    world.run(2);
+    assert_eq!(columns(&world.problems(""), "Title"), ["n2 is down", "db runs 0 of 1 task"]);
+    assert!(world.problem_text("stack=db").ends_with("A task ran on n2, which is down."));
+    assert_eq!(world.problem_text("service=web") + &world.problem_text("node=n1"), "");
+}
+
+#[test]
+fn equal_findings_merge_and_only_an_admin_sees_them() {
+    let mut world = World::with_nodes(12);
+    let finding = Finding::warning("disk", "/data has 9 MiB free", "Remove files");
+    world.findings = world.view.state.nodes().map(|node| finding.clone().on_node(Some(node.id()), "")).collect();
+    assert_eq!(
+        world.problem_text(""),
+        "12 nodes are short of disk space | /data has 9 MiB free. This affects n1, n2, n3, n4, n5 and 7 more."
+    );
+    assert_eq!(world.problem_text("node=n7"), "n7 is short of disk space | /data has 9 MiB free.");
+    world.view.principal.rights.role = UserRole::Deployer;
+    assert_eq!(world.problem_text(""), "");
+}
