@@ -97,12 +97,13 @@
         <h3>What will change</h3>
         {#if preview?.changes}
           <dl class="card">
-            {#each preview.changes as { name, from, to }}
+            {#each preview.changes as { name, from, to, note }}
               <dt>{name}</dt>
               <dd>
                 {#if from !== undefined}<del class="bad">{shorten(from)}</del>{/if}
                 {#if from !== undefined && to !== undefined}→{/if}
                 {#if to !== undefined}<ins class="good">{shorten(to)}</ins>{/if}
+                {#if note}<small class="warn toned">{note}</small>{/if}
               </dd>
             {/each}
           </dl>

@@ -25,6 +25,7 @@ export interface Change {
   name: string;
   from?: string;
   to?: string;
+  note?: string;
 }
 
 export interface Preview {

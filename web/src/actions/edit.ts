@@ -59,9 +59,9 @@ export function diffSpecs(before: object, after: object): Change[] {
 
 /** Edits `NAME=VALUE` pairs as lines. A pair that is no such line is not shown, and stays as it is. */
 export function pairEditor(stored: string[], noun: "env" | "label") {
-  const editable = stored.filter((pair) => /^[^\s=]+=.*$/.test(pair));
+  const editable = stored.filter((pair) => /^[^\s=\p{Cc}]+=\P{Cc}*$/u.test(pair));
   const hidden = stored.length - editable.length;
-  const label = `One NAME=VALUE per line${hidden ? `. ${hidden} with several lines or without a value are not shown, and stay` : ""}`;
+  const label = `One NAME=VALUE per line${hidden ? `. ${hidden} with control characters or without a value are not shown, and stay` : ""}`;
   const field: Field = { label, type: "lines", value: editable.join("\n"), isOptional: true };
   const read = (text: string) => {
     const changes = differences(new Map(editable.map(splitPair)), new Map(parsePairs(text).map(splitPair)));

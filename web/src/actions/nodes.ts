@@ -14,14 +14,14 @@ export async function drain(row: NodeRow): Promise<Action> {
   const waiting = moves.Rows.filter((move) => move.Outcome === "waits").length;
   const volumes = [...new Set(moves.Rows.flatMap((move) => (move.Outcome === "moves" ? move.Volumes : [])))];
   const warnings = [
-    waiting && `No other node can take ${count(waiting, "task")}.`,
+    waiting && `${count(waiting, "task")} will find no other node.`,
     volumes.length && `The data in ${volumes.join(", ")} stays on ${row.Name}, and the moved tasks start without it.`,
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({
     name: Task,
     from: row.Name,
-    to: { moves: Detail, stops: undefined, waits: `waits: ${Detail}` }[Outcome],
+    ...(Outcome === "moves" ? { to: Detail } : { note: `It ${Outcome}${Detail && ": "}${Detail}` }),
   }));
   return {
     title: `Drain ${row.Name}`,

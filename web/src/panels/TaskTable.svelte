@@ -26,7 +26,7 @@
         >{earlier} earlier</button
       >
     {/if}
-    <small>{task.Image}</small>
+    <small>{task.Image} · {task.ID.slice(0, 7)}</small>
   </td>
   <td class="state">
     <span class="row"><Status state={task.Phase} /><Time time={task.Since} /></span>
