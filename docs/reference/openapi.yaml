@@ -330,6 +330,43 @@ paths:
         "404": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/logs:
+    get:
+      operationId: readLogs
+      x-served-by: manager
+      summary: Read the log of a stack, a service or a task
+      description: >-
+        Needs the right `logs`, and exactly one of `stack`, `service` and `task`. The existing lines come first, in the order of their
+        times: at most 50,000 lines and 8 MiB. A request reads at most 200 tasks on 50 nodes, running tasks first. A `system` line says
+        what is left out. With `follow`, the lines of a node that needs more than three seconds come later.
+      parameters:
+        - {name: stack, in: query, schema: {type: string}}
+        - {name: service, in: query, schema: {type: string}}
+        - {name: task, in: query, schema: {type: string}}
+        - name: tail
+          in: query
+          description: The number of existing lines of all tasks together, or `all`. Among more than ten tasks, each has a limited share.
+          schema: {type: string, default: all}
+        - {name: since, in: query, schema: {type: string, format: date-time}}
+        - {name: follow, in: query, description: "Keeps the response open for new lines, tasks and services.", schema: {type: boolean}}
+      responses:
+        "200":
+          description: One object per line.
+          content:
+            application/x-ndjson:
+              schema:
+                type: object
+                properties:
+                  Time: {type: string, format: date-time}
+                  TaskID: {type: string, description: "Empty in a `system` line, like `Task` and `Node`."}
+                  Task: {type: string}
+                  Node: {type: string, description: The host name.}
+                  Stream: {type: string, enum: [stdout, stderr, system]}
+                  Text: {type: string, description: "Without the line end, and cut after 16 KiB. U+FFFD replaces invalid UTF-8."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/audit:
     get:
       operationId: listAuditRecords

@@ -55,6 +55,7 @@ const ROUTES: &[Route] = &[
     route("DELETE", "/services/{name}", HOST_CLUSTER, Deploy, Manager),
     route("GET", "/tasks", HOST_CLUSTER, Read, Manager),
     route("GET", "/tasks/{name}", HOST_CLUSTER, Read, Manager),
+    route("GET", "/swarm/logs", HOST_CLUSTER, Read, Manager),
     route("GET", "/tasks/{name}/logs", HOST_CLUSTER, Read, Manager),
     route("GET", "/secrets", HOST_CLUSTER, Read, Manager),
     route("GET", "/secrets/{name}", HOST_CLUSTER, Read, Manager),

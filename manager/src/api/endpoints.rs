@@ -65,6 +65,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("DELETE", "/services/{id}", "service.remove", Deploy, Write(|c, r| services::remove(c, r).boxed())),
     endpoint("GET", "/tasks", "task.list", Right::Read, Read(tasks::list)),
     endpoint("GET", "/tasks/{id}", "task.inspect", Right::Read, Read(tasks::inspect)),
+    endpoint("GET", "/swarm/logs", "swarm.logs", Logs, Read(logs::merged_logs)),
     endpoint("GET", "/tasks/{id}/logs", "task.logs", Logs, Read(logs::task_logs)),
     endpoint("GET", "/networks", "network.list", Right::Read, Read(networks::list)),
     endpoint("GET", "/networks/{id}", "network.inspect", Right::Read, Read(networks::inspect)),

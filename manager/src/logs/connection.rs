@@ -1,11 +1,11 @@
 //! Serves one node's log connection: sends read commands and credit, and forwards entries to the client.
 
 use super::{
-    format::LogFormat,
+    output::LogOutput,
     task_log::{NodeLogs, TaskLogCursor, remainders},
 };
 use axum::body::BodyDataStream;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
 use swarm_protocol::{
@@ -27,9 +27,8 @@ pub(super) struct IncomingConnection {
 }
 
 pub(super) struct Connection {
-    pub(super) format: LogFormat,
     pub(super) logs: Arc<NodeLogs>,
-    pub(super) out: mpsc::Sender<Bytes>,
+    pub(super) out: LogOutput,
     /// Notified when a log fails or the node's last log ends.
     pub(super) changed: Arc<Notify>,
     /// The bytes that the node may send before the client reads any.
@@ -95,11 +94,9 @@ impl Connection {
         match frame {
             LogMessage::Entries { task, entries } => {
                 let log = requested.get(&task).ok_or(CloseReason::UnrequestedLog)?;
-                let mut out = BytesMut::with_capacity(entries.len());
-                let last = self.format.write(&entries, &log.origin, &mut out).map_err(|error| CloseReason::Broken(error.to_string()))?;
                 // Backpressure: the node gets new credit only after the client's queue accepts the chunk.
-                self.out.send(out.freeze()).await.map_err(|_| CloseReason::ClientDisconnected)?;
-                log.advance_to(last);
+                let last = self.out.send_entries(&entries, log).await.map_err(|error| CloseReason::Broken(error.to_string()))?;
+                log.advance_to(last.ok_or(CloseReason::ClientDisconnected)?);
                 *received_data = true;
                 // Ignore the error: frames from a disconnected node may still be buffered.
                 let _ = send_command(commands, &LogCommand::Credit(cost(entries.len()))).await;

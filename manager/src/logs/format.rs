@@ -10,7 +10,7 @@ const ORIGIN_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.sw
 const TIME_BYTES_MAX: usize = 40;
 
 /// Stream ids in Docker's frame header.
-const STDERR: u8 = 2;
+pub(super) const STDERR: u8 = 2;
 const DAEMON: u8 = 3;
 
 /// The attributes that identify an entry's node, service and task.
@@ -97,13 +97,13 @@ impl LogFormat {
     }
 }
 
-fn split_at_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn split_at_space(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = text.iter().position(|byte| *byte == b' ')?;
     Some((&text[..end], &text[end + 1..]))
 }
 
 /// Formats `time` with all nine fractional digits, as in container logs.
-fn format_timestamp(time: Timestamp) -> String {
+pub(super) fn format_timestamp(time: Timestamp) -> String {
     let text = time.to_string();
     let (seconds, fraction) = text.trim_end_matches('Z').split_once('.').unwrap_or((text.trim_end_matches('Z'), ""));
     format!("{seconds}.{fraction:0<9}Z")

@@ -9,11 +9,16 @@
 //! - A node may send only the requested logs of its own tasks. The manager adds the node, service and task ids.
 //! - A broken connection resumes after the last received entry. An unavailable node causes only a warning.
 //!
-//! As in Docker, entries of different tasks are not ordered.
+//! As in Docker, entries of different tasks are not ordered. Only the JSON lines of [`Logs::read_lines`] begin in order.
 
+mod backlog;
 mod connection;
 mod format;
+mod line;
+mod ordered;
+mod output;
 mod query;
+mod selection;
 mod subscription;
 mod task_log;
 
@@ -24,6 +29,8 @@ use crate::store::Store;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use connection::IncomingConnection;
+use format::LogFormat;
+use output::LogOutput;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
@@ -60,17 +67,39 @@ impl Logs {
     /// Starts a subscription and returns the response body. Dropping the stream ends the subscription.
     #[must_use]
     pub fn read(&self, query: LogQuery) -> ReceiverStream<Bytes> {
-        let id = SubscriptionId::from_random(rand::random());
-        let (out, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let out = LogOutput::Docker(LogFormat::new(&query), chunks_tx);
+        self.start(self.prepare(query, out));
+        ReceiverStream::new(chunks_rx)
+    }
+
+    /// Returns a body of JSON lines. The `tail` of the query applies to all tasks together. Dropping the stream ends the subscriptions.
+    #[must_use]
+    pub fn read_lines(&self, query: LogQuery) -> ReceiverStream<Bytes> {
+        let (chunks_tx, chunks_rx) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let logs = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = chunks_tx.closed() => {}
+                _ = ordered::send_lines(&logs, query, &chunks_tx) => {}
+            }
+        });
+        ReceiverStream::new(chunks_rx)
+    }
+
+    fn prepare(&self, query: LogQuery, out: LogOutput) -> Subscription {
+        Subscription::new(SubscriptionId::from_random(rand::random()), query, self.store.clone(), Arc::clone(&self.nodes), out)
+    }
+
+    fn start(&self, subscription: Subscription) {
+        let id = subscription.id;
         let (incoming_tx, incoming_rx) = mpsc::channel(QUEUED_CONNECTIONS_MAX);
         self.subscriptions.lock().expect("the lock is not poisoned").insert(id, incoming_tx);
         let registration = Registration(Arc::clone(&self.subscriptions), id);
-        let subscription = Subscription::new(id, query, self.store.clone(), Arc::clone(&self.nodes), out);
         tokio::spawn(async move {
             subscription.run(incoming_rx).await;
             drop(registration);
         });
-        ReceiverStream::new(chunks_rx)
     }
 
     /// Hands a node's connection to its subscription. `valid_for` is the remaining validity of the node's certificate. Returns `None` if

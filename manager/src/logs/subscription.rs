@@ -3,11 +3,13 @@
 use super::{
     LogQuery, LogSource,
     connection::{Connection, IncomingConnection},
-    format::{LogFormat, Origin},
+    format::Origin,
+    line::{LogLine, TaskNames},
+    output::LogOutput,
+    selection::{NODES_MAX, TaskSelection},
     task_log::{NodeLogs, TaskLogCursor},
 };
 use crate::store::{Committed, Store};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +18,7 @@ use std::{
 };
 use swarm_protocol::{LogOptions, logs::CHUNK_BYTES};
 use swarm_state::{Event, Key, Object, State, Task};
-use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId};
+use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc},
     task::{AbortHandle, Id as LoopId, JoinSet},
@@ -44,12 +46,13 @@ pub trait NodeNotifier: Send + Sync {
 }
 
 pub(super) struct Subscription {
-    id: SubscriptionId,
+    pub(super) id: SubscriptionId,
     query: LogQuery,
-    format: LogFormat,
+    /// `None` reads all tasks of the source.
+    selection: Option<TaskSelection>,
     store: Store,
     notifier: Arc<dyn NodeNotifier>,
-    out: mpsc::Sender<Bytes>,
+    out: LogOutput,
     nodes: BTreeMap<NodeId, SourceNode>,
     tracked_tasks: BTreeSet<TaskId>,
     connections: JoinSet<bool>,
@@ -72,16 +75,10 @@ struct SourceNode {
 }
 
 impl Subscription {
-    pub(super) fn new(
-        id: SubscriptionId,
-        query: LogQuery,
-        store: Store,
-        notifier: Arc<dyn NodeNotifier>,
-        out: mpsc::Sender<Bytes>,
-    ) -> Self {
+    pub(super) fn new(id: SubscriptionId, query: LogQuery, store: Store, notifier: Arc<dyn NodeNotifier>, out: LogOutput) -> Self {
         Self {
             id,
-            format: LogFormat::new(&query),
+            selection: None,
             query,
             store,
             notifier,
@@ -94,12 +91,20 @@ impl Subscription {
         }
     }
 
+    /// Reads only the logs from [`Self::add_log`], and those that the selection adds while the client follows.
+    pub(super) fn with_selection(self, selection: TaskSelection) -> Self {
+        Self { selection: Some(selection), ..self }
+    }
+
     /// Runs until all logs end or the client disconnects.
     pub(super) async fn run(mut self, incoming_rx: mpsc::Receiver<IncomingConnection>) {
-        if self.stream_logs(incoming_rx).await.is_ok() && !self.reasons.is_empty() {
-            let failure = self.format.failure(&format!("{INCOMPLETE}{}", self.reasons.join(", ")));
+        if self.stream_logs(incoming_rx).await.is_ok()
+            && !self.reasons.is_empty()
+            && let LogOutput::Docker(format, chunks_tx) = &self.out
+        {
+            let failure = format.failure(&format!("{INCOMPLETE}{}", self.reasons.join(", ")));
             // The client may have disconnected.
-            let _ = self.out.send(failure).await;
+            let _ = chunks_tx.send(failure).await;
         }
     }
 
@@ -111,13 +116,15 @@ impl Subscription {
         let mut is_first = true;
         loop {
             let state = self.store.state();
-            if is_first || self.query.follow {
+            if self.selection.is_none() && (is_first || self.query.follow) {
                 self.find_logs(&state, is_first);
             }
             is_first = false;
             self.report_failed_logs().await?;
+            let next_scan = self.select_logs(&state).await?;
             let (absent, next_check) = self.check_nodes(&state).await?;
-            if self.has_ended(&state) {
+            let next_check = next_check.into_iter().chain(next_scan).min();
+            if next_scan.is_none() && self.has_ended(&state) {
                 return Ok(());
             }
             if notification.is_none() && !absent.is_empty() {
@@ -134,7 +141,7 @@ impl Subscription {
                     Err(error) => self.handle_disconnect(error.id(), false),
                 },
                 () = self.changed.notified() => {}
-                () = wait_for_relevant_change(&mut changes, self.query.source) => {}
+                () = wait_for_relevant_change(&mut changes, &self.query.source) => {}
                 () = wait_for_notification(&mut notification) => notification = None,
                 () = tokio::time::sleep_until(next_check.unwrap_or_else(Instant::now)), if next_check.is_some() => {}
             }
@@ -143,16 +150,11 @@ impl Subscription {
 
     /// Adds the logs of new tasks. A task has a log while it has a container.
     fn find_logs(&mut self, state: &State, is_first: bool) {
-        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match self.query.source {
-            LogSource::Service(id) => Box::new(state.tasks_of_service(id)),
-            LogSource::Task(id) => Box::new(state.task(id).into_iter()),
-        };
-        for task in tasks {
-            if let (Some(node), Some(_)) = (task.node_id, &task.status.container_status) {
+        for task in self.query.source.tasks(state) {
+            if task.node_id.is_some() && task.status.container_status.is_some() {
                 if self.tracked_tasks.insert(task.id) {
-                    let options = self.options(state, task, is_first);
-                    let log = TaskLogCursor::new(task.id, Origin::new(node, task.service_id, task.id), options);
-                    self.nodes.entry(node).or_insert_with(SourceNode::new).logs.add(log);
+                    // `tail` does not apply to tasks that appear later.
+                    self.add_log(state, task, self.query.since, self.query.tail.filter(|_| is_first));
                 }
             } else if !self.query.follow && self.query.source == LogSource::Task(task.id) && task.node_id.is_none() {
                 self.reasons.push(format!("task {} has not been scheduled", task.id));
@@ -160,25 +162,47 @@ impl Subscription {
         }
     }
 
-    fn options(&self, state: &State, task: &Task, is_first: bool) -> LogOptions {
+    /// Adds the logs of the new tasks that the selection accepts. Returns the time of the next scan if the selection postpones it.
+    async fn select_logs(&mut self, state: &State) -> Result<Option<Instant>, ClientDisconnected> {
+        let Some(selection) = self.selection.as_mut().filter(|_| self.query.follow) else { return Ok(None) };
+        let next_scan = selection.next_scan(state);
+        if next_scan.is_none_or(|at| at > Instant::now()) {
+            return Ok(next_scan);
+        }
+        if self.nodes.len() >= NODES_MAX {
+            self.nodes.retain(|_, source_node| !source_node.close_if_idle());
+        }
+        let available = self.nodes.iter().filter(|(_, source_node)| source_node.connection.is_some() || !source_node.is_reported_missing);
+        let open_logs = available.map(|(id, source_node)| (*id, source_node.logs.open_count())).filter(|(_, count)| *count > 0).collect();
+        let (tasks, notice) = selection.scan(state, &self.query.source, open_logs);
+        tasks.into_iter().for_each(|task| self.add_log(state, task, self.query.since, None));
+        if let (Some(notice), LogOutput::Lines(lines_tx)) = (notice, &self.out) {
+            lines_tx.send(vec![notice]).await.map_err(|_| ClientDisconnected)?;
+        }
+        Ok(None)
+    }
+
+    pub(super) fn add_log(&mut self, state: &State, task: &Task, since: Timestamp, tail: Option<u64>) {
+        let Some(node) = task.node_id else { return };
         let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
-        LogOptions {
+        let options = LogOptions {
             // A finished task writes nothing more, even if its container was never started.
             follow: self.query.follow && !task.status.state.is_terminal(),
             stdout: self.query.stdout,
             stderr: self.query.stderr,
             details: self.query.details,
-            since: self.query.since,
-            // `tail` does not apply to tasks that appear later.
-            tail: self.query.tail.filter(|_| is_first),
+            since,
+            tail,
             tty: container.is_some_and(|container| container.tty),
-        }
+        };
+        let log = TaskLogCursor::new(task.id, Origin::new(node, task.service_id, task.id), TaskNames::of(state, task, node), options);
+        self.nodes.entry(node).or_insert_with(SourceNode::new).logs.add(log);
     }
 
     async fn report_failed_logs(&mut self) -> Result<(), ClientDisconnected> {
         let failed: Vec<_> = self.nodes.values().flat_map(|source_node| source_node.logs.take_failed()).collect();
         for (log, error) in failed {
-            self.report_incomplete(format!("task {}: {error}", log.task), &log.origin).await?;
+            self.report_incomplete(format!("task {}: {error}", log.task), &log, Some(&error)).await?;
         }
         Ok(())
     }
@@ -215,13 +239,19 @@ impl Subscription {
             next_check = Some(next_check.map_or(due, |at| at.min(due)));
         }
         for (node, log) in missing {
-            self.report_incomplete(format!("node {node} is not available"), &log.origin).await?;
+            self.report_incomplete(format!("node {node} is not available"), &log, None).await?;
         }
         Ok((absent, next_check))
     }
 
-    /// Warns a following client immediately, and any other client at the end.
-    async fn report_incomplete(&mut self, reason: String, origin: &Origin) -> Result<(), ClientDisconnected> {
+    /// Warns a following client immediately, and any other Docker client at the end. An unavailable node has no `error`.
+    async fn report_incomplete(&mut self, reason: String, log: &TaskLogCursor, error: Option<&str>) -> Result<(), ClientDisconnected> {
+        let (format, chunks_tx) = match &self.out {
+            LogOutput::Docker(format, chunks_tx) => (format, chunks_tx),
+            LogOutput::Lines(lines_tx) => {
+                return lines_tx.send(vec![LogLine::notice(&log.names.describe_failure(error))]).await.map_err(|_| ClientDisconnected);
+            }
+        };
         if !self.query.follow {
             self.reasons.push(reason);
             return Ok(());
@@ -229,13 +259,14 @@ impl Subscription {
         if !self.query.stderr {
             return Ok(());
         }
-        let warning = self.format.warning(&format!("{INCOMPLETE}{reason}"), origin, crate::now());
-        self.out.send(warning).await.map_err(|_| ClientDisconnected)
+        let warning = format.warning(&format!("{INCOMPLETE}{reason}"), &log.origin, crate::now());
+        chunks_tx.send(warning).await.map_err(|_| ClientDisconnected)
     }
 
     fn has_ended(&self, state: &State) -> bool {
         let may_have_more = self.query.follow
             && match self.query.source {
+                LogSource::Stack(_) => true,
                 LogSource::Service(id) => state.service(id).is_some(),
                 LogSource::Task(id) => state.task(id).is_some_and(|task| !task.status.state.is_terminal()),
             };
@@ -263,7 +294,6 @@ impl Subscription {
         let credit = (TOTAL_CREDIT_BYTES / self.nodes.len().max(1)).clamp(least, most);
         let Some(source_node) = self.nodes.get_mut(&incoming.node) else { return };
         let connection = Connection {
-            format: self.format,
             logs: Arc::clone(&source_node.logs),
             out: self.out.clone(),
             changed: Arc::clone(&self.changed),
@@ -297,6 +327,13 @@ impl SourceNode {
             is_reported_missing: false,
         }
     }
+
+    /// Closes the connection if all logs have ended, and returns whether they have.
+    fn close_if_idle(&self) -> bool {
+        let is_idle = self.logs.have_ended();
+        self.connection.iter().filter(|_| is_idle).for_each(|(connection, _)| connection.abort());
+        is_idle
+    }
 }
 
 async fn wait_for_notification(notification: &mut Option<BoxFuture<'static, ()>>) {
@@ -307,7 +344,7 @@ async fn wait_for_notification(notification: &mut Option<BoxFuture<'static, ()>>
 }
 
 /// Waits for a committed change that may affect the subscription.
-async fn wait_for_relevant_change(changes: &mut broadcast::Receiver<Arc<Committed>>, source: LogSource) {
+async fn wait_for_relevant_change(changes: &mut broadcast::Receiver<Arc<Committed>>, source: &LogSource) {
     loop {
         match changes.recv().await {
             Ok(committed) if committed.replaced || committed.events.iter().any(|event| is_relevant(event, source)) => return,
@@ -318,14 +355,15 @@ async fn wait_for_relevant_change(changes: &mut broadcast::Receiver<Arc<Committe
     }
 }
 
-fn is_relevant(event: &Event, source: LogSource) -> bool {
+fn is_relevant(event: &Event, source: &LogSource) -> bool {
     match event.key {
         Key::Node(_) => true,
-        Key::Service(id) => source == LogSource::Service(id),
+        Key::Service(_) | Key::Task(_) if matches!(source, LogSource::Stack(_)) => true,
+        Key::Service(id) => *source == LogSource::Service(id),
         Key::Task(id) => {
             let of_service =
-                |object: &Object| matches!(object, Object::Task(task) if task.service_id.map(LogSource::Service) == Some(source));
-            source == LogSource::Task(id) || event.old.iter().chain(&event.new).any(of_service)
+                |object: &Object| matches!(object, Object::Task(task) if task.service_id.map(LogSource::Service).as_ref() == Some(source));
+            *source == LogSource::Task(id) || event.old.iter().chain(&event.new).any(of_service)
         }
         _ => false,
     }

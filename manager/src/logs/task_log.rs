@@ -1,6 +1,6 @@
 //! Tracks the progress of each task log of a node, so that a new connection can resume it.
 
-use super::format::Origin;
+use super::{format::Origin, line::TaskNames};
 use std::{
     sync::{
         Arc, Mutex,
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 pub(super) struct TaskLogCursor {
     pub(super) task: TaskId,
     pub(super) origin: Origin,
+    pub(super) names: Arc<TaskNames>,
     /// The options of the first read.
     options: LogOptions,
     progress: Mutex<Progress>,
@@ -29,8 +30,8 @@ struct Progress {
 }
 
 impl TaskLogCursor {
-    pub(super) fn new(task: TaskId, origin: Origin, options: LogOptions) -> Self {
-        Self { task, origin, options, progress: Mutex::default() }
+    pub(super) fn new(task: TaskId, origin: Origin, names: TaskNames, options: LogOptions) -> Self {
+        Self { task, origin, names: Arc::new(names), options, progress: Mutex::default() }
     }
 
     /// Returns the read command for the remainder, or `None` if the log has ended.
@@ -87,7 +88,11 @@ impl NodeLogs {
     }
 
     pub(super) fn have_ended(&self) -> bool {
-        self.open.load(Ordering::Relaxed) == 0
+        self.open_count() == 0
+    }
+
+    pub(super) fn open_count(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
     }
 
     pub(super) fn take_failed(&self) -> Vec<(Arc<TaskLogCursor>, String)> {
@@ -109,7 +114,7 @@ mod tests {
         let task = TaskId::from_random([3; 16]);
         let options = LogOptions { tail: Some(5), since: Timestamp::from_nanos(10), ..LogOptions::default() };
         let logs = NodeLogs::default();
-        logs.add(TaskLogCursor::new(task, Origin::new(NodeId::from_random([1; 16]), None, task), options.clone()));
+        logs.add(TaskLogCursor::new(task, Origin::new(NodeId::from_random([1; 16]), None, task), TaskNames::default(), options.clone()));
         let log = logs.first().unwrap();
         assert_eq!(log.remainder().unwrap().options, options);
         log.advance_to(Timestamp::from_nanos(20));

@@ -1,5 +1,7 @@
 //! Tests log subscriptions with scripted agents and a store without Raft.
 
+mod lines;
+
 use super::*;
 use crate::store::testing::LocalLog;
 use futures_util::StreamExt as _;

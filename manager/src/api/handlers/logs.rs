@@ -1,4 +1,4 @@
-//! Parses requests for service logs and task logs.
+//! Parses requests for the logs of stacks, services and tasks.
 
 use crate::{
     api::{
@@ -14,7 +14,7 @@ use axum::body::Body;
 use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
 use std::{convert::Infallible, time::Duration};
-use swarm_access::View;
+use swarm_access::{View, resolve::ResolveError};
 use swarm_types::{ContainerSpec, TaskSpec, Timestamp, access::Right};
 
 /// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
@@ -36,6 +36,36 @@ pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) ->
     let task = resolve::task(view, &request.target)?;
     let spec = view.state.spec(task.spec).ok_or(LogsError::NoContainer)?;
     stream(context, request, view, LogSource::Task(task.id), container(&spec.template)?)
+}
+
+/// Serves `GET /swarm/logs`.
+pub(crate) fn merged_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let source = match ["stack", "service", "task"].map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty())) {
+        [Some(stack), None, None] => LogSource::Stack(resolve_stack(view, stack)?),
+        [None, Some(service), None] => LogSource::Service(resolve::service(view, service)?.id),
+        [None, None, Some(task)] => {
+            let task = resolve::task(view, task)?;
+            container(&view.state.spec(task.spec).ok_or(LogsError::NoContainer)?.template)?;
+            LogSource::Task(task.id)
+        }
+        _ => return Err(LogsError::Source.into()),
+    };
+    let query = LogQuery {
+        follow: request.query.lenient_flag("follow"),
+        tail: parse_tail(request.query.get("tail"))?,
+        since: Timestamp::parse(request.query.get("since")).map_err(|_| LogsError::SinceTime)?,
+        ..LogQuery::new(source)
+    };
+    let mut response = Response::new(Body::from_stream(context.logs.read_lines(query).map(Ok::<_, Infallible>)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
+    Ok(response)
+}
+
+fn resolve_stack(View { state, principal }: &View, name: &str) -> Result<String, ResolveError> {
+    let exists = state.stack_objects(name).next().is_some() || state.access().policy(name).is_some();
+    let input = name.to_owned();
+    if exists && principal.rights.covers(Some(name)) { Ok(input) } else { Err(ResolveError::NotFound { kind: "stack", input }) }
 }
 
 fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {

@@ -20,6 +20,10 @@ async fn invalid_log_requests_get_dockers_errors() {
         ("/services/web/logs".to_owned(), 400, "Bad parameters: you must choose at least one stream"),
         ("/services/nope/logs?stdout=0&stderr=false".into(), 400, "Bad parameters: you must choose at least one stream"),
         ("/services/nope/logs?stdout=1".into(), 404, "service nope not found"),
+        ("/swarm/logs".into(), 400, "exactly one of the parameters stack, service and task is required"),
+        ("/swarm/logs?service=web&stack=a".into(), 400, "exactly one of the parameters stack, service and task is required"),
+        ("/swarm/logs?stack=nope".into(), 404, "stack nope not found"),
+        ("/swarm/logs?service=web&since=5".into(), 400, "since must be a time in RFC 3339, such as 2026-01-02T03:04:05Z"),
         ("/tasks/nope/logs?stderr=1".into(), 404, "task nope not found"),
         ("/services/web/logs?stdout=1&tail=x".into(), 400, "tail value must be a positive integer or \"all\""),
         (format!("/tasks/{task}/logs?stdout=1&tail=-1"), 400, "negative tail values not supported"),
@@ -42,6 +46,7 @@ async fn the_content_type_shows_the_framing() {
     world.post("/services/create", &with(spec("screen"), "/TaskTemplate/ContainerSpec/TTY", json!(true))).await;
     for (path, content) in [
         ("/v1.42/services/web/logs?stdout=1", "application/vnd.docker.multiplexed-stream"),
+        ("/swarm/logs?service=screen", "application/x-ndjson"),
         ("/v1.41/services/web/logs?stdout=1", "application/vnd.docker.raw-stream"),
         ("/v1.44/services/screen/logs?stdout=1", "application/vnd.docker.raw-stream"),
     ] {

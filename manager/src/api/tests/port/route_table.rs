@@ -51,6 +51,7 @@ const EXPECTATIONS: &str = "
     DELETE /nodes/{id} root 200 403
     GET /tasks viewer 200 200
     GET /tasks/{id} viewer 200 404
+    GET /swarm/logs operator 200 404
     GET /tasks/{id}/logs operator 200 404
     GET /containers/json viewer 200 200
     GET /containers/{id}/json viewer 200 404
@@ -172,6 +173,7 @@ impl Shop {
     /// Returns the ways to name the object of a route, its name first.
     fn targets(&self, route: &str) -> Vec<&str> {
         match (kind_of(route), self.objects.get(kind_of(route))) {
+            ("logs", _) => vec!["shop"],
             _ if !route.contains('{') => vec![""],
             (_, Some([name, id])) => vec![name, id, &id[..12], &id[..1]],
             ("nodes", _) => vec!["w2"],
@@ -197,6 +199,7 @@ impl Shop {
                 let body = stored.get("Spec").or(stored.get("Rights")).cloned().unwrap_or(json!({}));
                 (format!("version={}", stored["Version"]["Index"].as_u64().unwrap_or(1)), body)
             }
+            "logs" if parent == "/swarm" => (format!("stack={target}"), Value::Null),
             "events" => (format!("since=1&until={:.6}", crate::now().since(Timestamp::default()).as_secs_f64()), Value::Null),
             _ => ("stdout=1&force=1".to_owned(), if method == "POST" { json!({}) } else { Value::Null }),
         };
