@@ -17,6 +17,9 @@ pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 /// The reference that the client gave, on a container that was created from the agent's tag of that image.
 pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
 
+/// Names the restricted stack that has created a volume.
+pub(crate) const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
+
 /// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state directory, so it survives its deletion.
 /// The container's name excludes the containers that inherit the label from a committed image.
 pub(crate) fn creator_text(driver: &str, container_name: &str) -> String {

@@ -13,6 +13,10 @@ use std::{
 const UNLIMITED_BYTES_MIN: f64 = (1_u64 << 62) as f64;
 /// Holds `memory.stat`, the longest file, in one read.
 const FILE_BYTES: usize = 4096;
+/// The columns user, nice, system, irq and softirq of `/proc/stat`.
+const BUSY_COLUMNS: [usize; 5] = [1, 2, 3, 6, 7];
+/// The kernel's `USER_HZ`.
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A value is `None` if the kernel does not account it for the container.
 #[derive(Debug, Default, PartialEq)]
@@ -62,6 +66,20 @@ impl UsageReader {
             (usage.received_bytes, usage.sent_bytes) = (sum_column(0), sum_column(8));
         }
         Ok(usage)
+    }
+
+    /// Returns the processor time and the memory of the whole host.
+    pub(crate) fn read_host_usage(&self) -> Result<ContainerUsage, ReadError> {
+        let stat = read_if_present(format!("{}/proc/stat", self.root))?;
+        let memory = read_if_present(format!("{}/proc/meminfo", self.root))?.replace(" kB", "").replace(' ', "");
+        let columns = stat.split_ascii_whitespace().enumerate().take(8);
+        let busy_ticks = sum(&stat, columns.filter(|(index, _)| BUSY_COLUMNS.contains(index)).map(|(_, ticks)| ticks));
+        let kibibytes = find_value(&memory, "MemTotal:").zip(find_value(&memory, "MemAvailable:"));
+        Ok(ContainerUsage {
+            cpu_seconds: busy_ticks.map(|ticks| ticks / TICKS_PER_SECOND),
+            memory_bytes: kibibytes.map(|(total, available)| (total - available) * 1024.0),
+            ..ContainerUsage::default()
+        })
     }
 
     fn read_v2(&self, cgroup: &str) -> Result<ContainerUsage, ReadError> {
@@ -214,6 +232,16 @@ mod tests {
             let files = files.map(|(controller, name, text)| (format!("{controller}{cgroup}/{controller}.{name}"), text));
             assert_eq!(read_usage(&format!("5:rdma:/\n4:cpu,cpuacct:{cgroup}{child}\n0::/\n"), &files), expected());
         }
+    }
+
+    #[test]
+    fn the_usage_of_the_host_excludes_idle_time_and_caches() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("proc")).unwrap();
+        fs::write(root.path().join("proc/stat"), "cpu  100 20 100 9999 999 10 20 99 9 9\ncpu0 1 1 1 1\n").unwrap();
+        fs::write(root.path().join("proc/meminfo"), "MemTotal:    10 kB\nMemFree:      1 kB\nMemAvailable: 6 kB\n").unwrap();
+        let usage = UsageReader::new(root.path().to_str().unwrap()).read_host_usage().unwrap();
+        assert_eq!((usage.cpu_seconds, usage.memory_bytes), (Some(2.5), Some(4096.0)));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::{
     api,
     dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture},
     logs::NodeNotifier,
+    node_reports::UsageLink,
     node_streams::StreamLink,
     peer::Peers,
     raft::membership::{Membership, MembershipError},
@@ -23,6 +24,7 @@ use swarm_protocol::{
     images::{ImageRequest, ImageSearch, ImageSearchRequest},
     node_stream::{AccessRecord, CallDelivery, StreamCall, StreamCallRelay},
     paths,
+    usage::{NodeReport, UsageRequest},
 };
 use swarm_rpc::RpcError;
 use swarm_types::{NodeDiagnosis, NodeId, RemoteManager, StreamId, SubscriptionId, Timestamp};
@@ -200,6 +202,23 @@ impl NodeNotifier for LeaderClient {
                 self.relay::<()>(paths::DISPATCH_LOGS, &LogSubscriptionRelay { nodes, subscription }).await;
             }
         })
+    }
+}
+
+impl UsageLink for LeaderClient {
+    fn request_reports(&self) {
+        self.dispatcher.get().into_iter().for_each(Dispatcher::request_usage);
+    }
+
+    fn collect_reports<'a>(&'a self, request: &'a UsageRequest) -> BoxFuture<'a, Vec<NodeReport>> {
+        Box::pin(async move {
+            let local = self.dispatcher.get().map(|dispatcher| dispatcher.usage_reports(request));
+            local.into_iter().chain(self.relay(paths::DISPATCH_USAGE, request).await).flatten().collect()
+        })
+    }
+
+    fn clear_reports(&self) {
+        self.dispatcher.get().into_iter().for_each(Dispatcher::clear_usage);
     }
 }
 

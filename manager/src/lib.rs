@@ -21,6 +21,7 @@ pub mod leader_client;
 pub mod logs;
 pub mod loops;
 mod metrics;
+mod node_reports;
 pub mod node_streams;
 pub mod peer;
 pub mod planner_loop;

@@ -7,7 +7,7 @@ use crate::{
     host_context::HostContext,
     images::ImageRpc,
     logs::LogReader,
-    metrics::MemberSources,
+    metrics::{MemberSources, UsageSampler},
     network::{AttachmentApi, Networks},
     session::{EpochGuard, HintListener, Session, SessionState, TlsDialer},
     streams::{calls::serve_calls, manager_dialer::ManagerDialer},
@@ -97,6 +97,7 @@ impl SessionRunner {
             session: self.state.subscribe(),
         });
         let epoch_guard = EpochGuard { manager_dir: self.host.paths.manager.clone(), managers: self.managers.clone() };
+        let sampler = UsageSampler::new(worker.clone(), self.host.networks.clone(), self.host.config.docker_host.clone());
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -106,7 +107,7 @@ impl SessionRunner {
             tasks: worker,
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: self.host.config.remote_access.then(|| stream_calls_tx.clone()),
-            usage_source: None,
+            usage_source: Some(Arc::new(sampler)),
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer { identity: self.identity, roots: self.roots, epoch_guard: Some(epoch_guard) }),
             managers: self.managers,

@@ -1,13 +1,17 @@
 //! Serves the metrics of this host to Prometheus, and relays those of its manager. `docs/reference/metrics.md` lists them.
+//! `sampler` measures the usage that the managers request.
 //!
 //! Invariants:
 //! - A scrape never calls dockerd, so it is cheap and works while dockerd hangs.
 //! - No label has the id of a task or a container, so a restart creates no series.
 //! - A source that cannot be read is logged and counted. The scrape returns all other metrics.
 
+mod sampler;
 mod server;
+mod storage;
 mod tasks;
 
+pub(crate) use sampler::UsageSampler;
 pub(crate) use server::serve;
 
 use crate::{chain, doctor::MemberChecks, executor::docker::PullMetrics, network::Networks, session::SessionState, worker::WorkerHandle};

@@ -73,6 +73,7 @@ pub enum AssignError {
 
 /// A task whose container ran at its last inspection. Its health check may not have passed yet.
 pub(crate) struct RunningTask {
+    pub(crate) id: TaskId,
     pub(crate) spec: Arc<SharedSpec>,
     pub(crate) slot: u64,
     pub(crate) container: ContainerId,

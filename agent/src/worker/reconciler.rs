@@ -85,7 +85,7 @@ impl TaskEntry {
         let (task, spec) = self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
         let container = self.record.container.clone()?;
         let status = self.running_tx.borrow().clone()?;
-        Some(RunningTask { spec: Arc::clone(spec), slot: task.slot, container, status })
+        Some(RunningTask { id: task.id, spec: Arc::clone(spec), slot: task.slot, container, status })
     }
 
     fn wake(&self, reported_exit_code: Option<i64>) {

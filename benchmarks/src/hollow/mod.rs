@@ -5,6 +5,7 @@
 
 mod instant_worker;
 mod run;
+mod synthetic_host;
 
 pub use run::{Cost, RunReport, Scenario, measure_node_down, run};
 
@@ -22,6 +23,7 @@ use swarm_agent::{
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::Generation;
 use swarm_types::{NodeDescription, Platform, Resources};
+use synthetic_host::{ObservedWorker, SyntheticHost};
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinSet,
@@ -172,16 +174,17 @@ impl Node {
             _inputs: (roots, managers, own),
             _description: description,
         };
+        let host = Arc::new(SyntheticHost::new(&node.hostname));
         let session = Session {
             node_id,
             data_path_addr: None,
             tunnel: None,
             applied_generation: None,
-            network_inspector: None,
-            tasks,
+            network_inspector: Some(Arc::clone(&host) as _),
+            tasks: ObservedWorker { worker: tasks, host: Arc::clone(&host) },
             log_subscriptions_tx: None,
             stream_calls_tx: None,
-            usage_source: None,
+            usage_source: Some(host),
             image_server: None,
             dialer,
             managers: managers_seen,

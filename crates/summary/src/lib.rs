@@ -9,6 +9,7 @@
 mod inputs;
 mod page;
 mod parameters;
+mod reports;
 
 mod health;
 mod reasons;
@@ -27,4 +28,5 @@ pub mod tasks;
 pub use inputs::{Disk, Inputs, LatestUsage, ManagerState, NodeUsage, Usage};
 pub use page::{Kind, NaturalOrder, Page, Reference};
 pub use parameters::{Parameters, SummaryError};
+pub use reports::{ClusterUsage, ClusterVolumes, USAGE_STEP, UsageHistory};
 pub use tally::Tally;

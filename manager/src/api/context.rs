@@ -5,6 +5,7 @@ use crate::{
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
     logs::Logs,
+    node_reports::{FindingsCache, UsageCache},
     node_streams::NodeStreams,
     store::Store,
 };
@@ -60,6 +61,8 @@ pub struct Context {
     pub(super) summarizer: Arc<Summarizer>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
+    pub(crate) usage: UsageCache,
+    pub(super) findings: Arc<FindingsCache>,
     pub(super) node_access: Option<NodeAccess>,
     pub(super) refusals: Arc<RefusalLimiter>,
     pub(super) external: ExternalCaClient,
@@ -73,6 +76,8 @@ impl Context {
         let ports_lock = Arc::default();
         let networks_lock = Arc::default();
         let external = ExternalCaClient::default();
+        let nodes = Arc::clone(&forward);
+        let findings = Arc::new(FindingsCache::new(store.clone(), Box::new(move || Box::pin(run_checks(Arc::clone(&nodes))))));
         Self {
             store,
             forward,
@@ -84,6 +89,8 @@ impl Context {
             summarizer: Arc::default(),
             events,
             logs,
+            usage: UsageCache::default(),
+            findings,
             node_access: None,
             refusals: Arc::default(),
             external,
@@ -113,4 +120,8 @@ impl Context {
     pub fn with_renewal_window(self, renewal_window: RenewalWindow) -> Self {
         Self { renewal_window, ..self }
     }
+}
+
+async fn run_checks(nodes: Arc<dyn Forwarder>) -> Vec<NodeDiagnosis> {
+    nodes.diagnose(DiagnoseRequest { network: None, run_checks: true }).await
 }

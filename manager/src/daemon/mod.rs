@@ -141,6 +141,7 @@ async fn start(
         addresses_rx: addresses.subscribe(),
         findings_tx: watch::Sender::default(),
     };
+    let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
         api_fault_rx,
@@ -189,6 +190,7 @@ async fn start(
                 loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
                 loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
+                loops.spawn("usage reports", collect_usage);
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
                 let dispatcher = dispatcher.clone();

@@ -3,7 +3,7 @@
 use std::{io, path::Path, time::Duration};
 use swarm_protocol::{
     FrameDecoder, FrameError, encode,
-    proxy::{FromProxy, ToProxy},
+    proxy::{FromProxy, RequestCount, ToProxy},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -67,15 +67,22 @@ impl ControlClient {
 
 /// Returns the proxy's metrics without their end marker, so that the agent's own can follow.
 pub(super) async fn read_metrics(socket: &Path) -> Result<String, ControlError> {
+    let FromProxy::Metrics(text) = query(socket, &ToProxy::Metrics).await? else { return Err(ControlError::Unexpected) };
+    Ok(keep_proxy_lines(&text))
+}
+
+pub(super) async fn count_requests(socket: &Path) -> Result<Vec<RequestCount>, ControlError> {
+    let FromProxy::RequestCounts(counts) = query(socket, &ToProxy::RequestCounts).await? else { return Err(ControlError::Unexpected) };
+    Ok(counts)
+}
+
+async fn query(socket: &Path, request: &ToProxy) -> Result<FromProxy, ControlError> {
     let exchange = async {
         let (mut client, _) = ControlClient::connect(socket).await?;
-        client.send(&ToProxy::Metrics).await?;
+        client.send(request).await?;
         client.receive().await
     };
-    match timeout(METRICS_TIMEOUT, exchange).await.map_err(|_| ControlError::Timeout)?? {
-        FromProxy::Metrics(text) => Ok(keep_proxy_lines(&text)),
-        _ => Err(ControlError::Unexpected),
-    }
+    timeout(METRICS_TIMEOUT, exchange).await.map_err(|_| ControlError::Timeout)?
 }
 
 fn keep_proxy_lines(text: &str) -> String {

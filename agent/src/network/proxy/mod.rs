@@ -23,7 +23,7 @@ use std::{
 use swarm_dataplane::Prefix;
 use swarm_protocol::{
     Generation,
-    proxy::{FromProxy, ProxyConfig, ProxyDelta, ToProxy},
+    proxy::{FromProxy, ProxyConfig, ProxyDelta, RequestCount, ToProxy},
 };
 use swarm_types::{Backoff, ProxySpec, limits::truncate_status_text};
 use tokio::{
@@ -61,6 +61,11 @@ pub(crate) struct ProxyHandle {
 }
 
 impl ProxyHandle {
+    pub(crate) async fn count_requests(&self) -> Result<Vec<RequestCount>, ControlError> {
+        let is_desired = self.status_rx.borrow().is_desired == Some(true);
+        if is_desired { control::count_requests(&self.socket).await } else { Ok(Vec::new()) }
+    }
+
     /// Returns the lines of an OpenMetrics text without its end marker, or `None` if this node should run no proxy.
     pub(crate) async fn read_metrics(&self) -> Option<Result<String, ControlError>> {
         let is_desired = self.status_rx.borrow().is_desired == Some(true);

@@ -4,6 +4,7 @@ use super::grant_hint::grant_hint;
 use crate::{
     blocking::run_blocking,
     executor::{ContainerConfig, ExecutorError, docker::client::EngineClient},
+    task_labels::LABEL_VOLUME_OWNER,
 };
 use bollard::models::{Volume, VolumeCreateRequest};
 use std::{
@@ -16,8 +17,6 @@ use swarm_types::{
     access::{GrantKind, stack_of},
 };
 
-/// Names the restricted stack that has created a volume.
-const LABEL_OWNER: &str = "com.docker.swarm.volume.owner";
 const LOCAL_DRIVER: &str = "local";
 
 /// Also creates the stack's volumes. The engine responds to that with the existing volume, so no other stack can come in between.
@@ -80,7 +79,7 @@ impl<'a> VolumeClaim<'a> {
         }
         let options = mount.volume_options.clone().unwrap_or_default();
         let driver = options.driver_config.unwrap_or_default();
-        let owner = restriction.map(|_| (LABEL_OWNER.to_owned(), stack.to_owned()));
+        let owner = restriction.map(|_| (LABEL_VOLUME_OWNER.to_owned(), stack.to_owned()));
         let request = VolumeCreateRequest {
             name: Some(mount.source.clone()),
             driver: Some(driver.name).filter(|name| !name.is_empty()),
@@ -93,7 +92,7 @@ impl<'a> VolumeClaim<'a> {
 
     fn check(&self, Volume { name, labels, driver, options, .. }: &Volume) -> Result<(), String> {
         let labels = Labels::from_iter(labels.clone());
-        let creator = labels.get(LABEL_OWNER).map(String::as_str);
+        let creator = labels.get(LABEL_VOLUME_OWNER).map(String::as_str);
         if !self.is_restricted {
             let other = creator.filter(|creator| *creator != self.stack);
             return other.map_or(Ok(()), |other| {
@@ -140,15 +139,15 @@ mod tests {
         let grants = Grants([Grant::new(GrantKind::Volume, "shop_granted")].into());
         let shop = Restriction { stack: "shop".into(), grants, ..Restriction::default() };
         for (stack, name, (key, owner), has_options, is_allowed) in [
-            ("shop", "shop_db", (LABEL_OWNER, "shop"), false, true),
+            ("shop", "shop_db", (LABEL_VOLUME_OWNER, "shop"), false, true),
             ("shop", "shop_db", (NAMESPACE, "shop"), false, true),
             ("shop", "shop_db", (NAMESPACE, "shop"), true, false),
             ("shop", "shop_db", ("other", "shop"), false, false),
             ("shop", "shop_x_db", (NAMESPACE, "shop_x"), false, false),
             ("shop", "shop_granted", ("other", ""), true, true),
-            ("shop_x", "shop_x_db", (LABEL_OWNER, "shop"), false, false),
+            ("shop_x", "shop_x_db", (LABEL_VOLUME_OWNER, "shop"), false, false),
             ("shop_x", "shop_x_db", ("other", ""), true, true),
-            ("backup", "shop_db", (LABEL_OWNER, "shop"), false, true),
+            ("backup", "shop_db", (LABEL_VOLUME_OWNER, "shop"), false, true),
         ] {
             let mount = Mount { kind: MountType::Volume, source: name.into(), ..Mount::default() };
             let options = has_options.then(|| ("type".into(), "tmpfs".into())).into_iter().collect();

@@ -1,0 +1,180 @@
+//! Builds a usage report from two readings of the counters of the kernel and of the proxy. Nothing runs between two requests.
+
+use super::storage::EngineStorage;
+use crate::{
+    backend::Endpoint,
+    blocking::run_blocking,
+    chain,
+    network::Networks,
+    session::UsageSource,
+    usage::{ContainerUsage, ReadError, UsageReader},
+    worker::WorkerHandle,
+};
+use futures_util::future::BoxFuture;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_protocol::{
+    proxy::RequestCount,
+    usage::{RequestRates, ResourceUsage, UsageReport, VolumeList},
+};
+use swarm_types::{ServiceId, TaskId};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep, timeout},
+};
+
+/// Separates the two readings for the first sample of a task or of the host.
+const FIRST_INTERVAL: Duration = Duration::from_millis(500);
+/// An average since an older reading would not describe the present.
+const READING_AGE_MAX: Duration = Duration::from_secs(60);
+/// The response of a slower engine is part of the next report.
+const ENGINE_WAIT: Duration = Duration::from_millis(500);
+
+pub(crate) struct UsageSampler {
+    worker: WorkerHandle,
+    networks: Networks,
+    storage: Arc<EngineStorage>,
+    previous: Mutex<Counters>,
+}
+
+#[derive(Default)]
+struct Counters {
+    host: Option<Reading>,
+    tasks: BTreeMap<TaskId, Reading>,
+    /// `None` if the proxy did not respond.
+    requests: Option<(Instant, Vec<RequestCount>)>,
+}
+
+#[derive(Clone, Copy)]
+struct Reading {
+    at: Instant,
+    cpu_seconds: f64,
+    memory_bytes: f64,
+}
+
+impl UsageSampler {
+    pub(crate) fn new(worker: WorkerHandle, networks: Networks, engine: Endpoint) -> Self {
+        Self { worker, networks, storage: Arc::new(EngineStorage::new(engine)), previous: Mutex::default() }
+    }
+
+    async fn build_report(&self) -> Option<UsageReport> {
+        let mut previous = self.previous.try_lock().ok()?;
+        if previous.host.is_none_or(|reading| reading.at.elapsed() > READING_AGE_MAX) {
+            *previous = Counters::default();
+        }
+        let mut current = self.read_counters().await;
+        let has_new_tasks = current.tasks.keys().any(|id| !previous.tasks.contains_key(id));
+        let refresh = tokio::spawn(Arc::clone(&self.storage).refresh(has_new_tasks));
+        if has_new_tasks || previous.host.is_none() {
+            previous.add_missing(current);
+            sleep(FIRST_INTERVAL).await;
+            current = self.read_counters().await;
+        }
+        if timeout(ENGINE_WAIT, refresh).await.is_err() {
+            tracing::debug!("the engine did not list its volumes in time for this usage report");
+        }
+        let report = UsageReport { disk: self.storage.disk(), ..current.report_since(&previous) };
+        *previous = current;
+        Some(report)
+    }
+
+    async fn read_counters(&self) -> Counters {
+        let counts = self.networks.proxy.count_requests().await;
+        let counts = counts.inspect_err(|error| tracing::debug!(error = chain(error), "could not count the requests of the proxy"));
+        let requests = counts.ok().map(|counts| (Instant::now(), counts));
+        let running = self.worker.running_tasks().await;
+        run_blocking(move || {
+            let reader = UsageReader::new("");
+            let usages = running.iter().map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
+            let tasks = usages.filter_map(|(id, usage)| Some((id, Reading::of(usage)?))).collect();
+            Counters { host: Reading::of(reader.read_host_usage()), tasks, requests }
+        })
+        .await
+    }
+}
+
+impl UsageSource for UsageSampler {
+    fn sample(&self) -> BoxFuture<'_, Option<UsageReport>> {
+        Box::pin(self.build_report())
+    }
+
+    fn volumes(&self) -> Option<Arc<VolumeList>> {
+        self.storage.volumes()
+    }
+}
+
+impl Counters {
+    fn add_missing(&mut self, mut newer: Self) {
+        newer.tasks.append(&mut self.tasks);
+        *self = Self { host: self.host.or(newer.host), tasks: newer.tasks, requests: self.requests.take().or(newer.requests) };
+    }
+
+    fn report_since(&self, earlier: &Self) -> UsageReport {
+        let requests = earlier.requests.as_ref().zip(self.requests.as_ref());
+        UsageReport {
+            host: self.host.zip(earlier.host).map(|(reading, earlier)| reading.usage_since(&earlier)),
+            disk: None,
+            tasks: self.tasks.iter().filter_map(|(id, reading)| Some((*id, reading.usage_since(earlier.tasks.get(id)?)))).collect(),
+            requests: requests.map(|((start, old), (end, new))| compute_rates(old, new, *end - *start)).unwrap_or_default(),
+        }
+    }
+}
+
+impl Reading {
+    /// The memory is zero on a kernel without that controller.
+    fn of(usage: Result<ContainerUsage, ReadError>) -> Option<Self> {
+        let usage = usage.inspect_err(|error| tracing::debug!(error = chain(error), "the usage report is incomplete")).ok()?;
+        Some(Self { at: Instant::now(), cpu_seconds: usage.cpu_seconds?, memory_bytes: usage.memory_bytes.unwrap_or(0.0) })
+    }
+
+    fn usage_since(&self, earlier: &Self) -> ResourceUsage {
+        let cpus = (self.cpu_seconds - earlier.cpu_seconds) / (self.at - earlier.at).as_secs_f64();
+        ResourceUsage { nano_cpus: (cpus * 1e9) as u64, memory_bytes: self.memory_bytes as u64 }
+    }
+}
+
+fn compute_rates(old: &[RequestCount], new: &[RequestCount], interval: Duration) -> Vec<(ServiceId, RequestRates)> {
+    let old: BTreeMap<_, _> = old.iter().map(|count| (&count.route, count)).collect();
+    let per_minute = |count: u64| (count as f64 * 60.0 / interval.as_secs_f64()).round() as u32;
+    let mut services = BTreeMap::<ServiceId, RequestRates>::new();
+    for count in new {
+        // A counter decreases when the proxy restarts.
+        let increase = |old: &&RequestCount| count.requests.checked_sub(old.requests).zip(count.errors.checked_sub(old.errors));
+        let (requests, errors) = old.get(&count.route).and_then(increase).unwrap_or((count.requests, count.errors));
+        if requests > 0 {
+            let rates = services.entry(count.service).or_default();
+            rates.requests_per_minute = rates.requests_per_minute.saturating_add(per_minute(requests));
+            rates.errors_per_minute = rates.errors_per_minute.saturating_add(per_minute(errors));
+        }
+    }
+    services.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_task_does_not_shorten_the_average_of_the_others() {
+        let start = Instant::now();
+        let counters = |seconds, cpu_seconds: &[f64]| {
+            let at = start + Duration::from_secs(seconds);
+            let readings = cpu_seconds.iter().map(|&cpu_seconds| Reading { at, cpu_seconds, memory_bytes: 0.0 });
+            Counters { tasks: (1..9).map(|number| TaskId::from_random([number; 16])).zip(readings).collect(), ..Counters::default() }
+        };
+        let mut previous = counters(0, &[1.0]);
+        previous.add_missing(counters(9, &[6.0, 70.0]));
+        let report = counters(10, &[6.0, 72.0, 5.0]).report_since(&previous);
+        assert_eq!(Vec::from_iter(report.tasks.iter().map(|(_, usage)| usage.nano_cpus)), [500_000_000, 2_000_000_000]);
+    }
+
+    #[test]
+    fn a_removed_route_and_a_restart_of_the_proxy_cause_no_peak() {
+        let service = ServiceId::from_random([1; 16]);
+        let count = |route: &str, requests, errors| RequestCount { route: route.into(), service, requests, errors };
+        let old = [count("kept", 1000, 50), count("removed", 500, 0), count("restarted", 900, 0)];
+        let new = [count("kept", 1010, 51), count("added", 3, 0), count("restarted", 2, 1)];
+        let interval = Duration::from_secs(10);
+        assert_eq!(compute_rates(&old, &new, interval), [(service, RequestRates { requests_per_minute: 90, errors_per_minute: 12 })]);
+        assert_eq!(compute_rates(&new, &new, interval), []);
+    }
+}

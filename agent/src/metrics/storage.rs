@@ -1,0 +1,123 @@
+//! Caches the named volumes and the disk usage of the engine, so that a hanging engine delays no usage report.
+
+use crate::{
+    backend::{self, Endpoint},
+    blocking::run_blocking,
+    chain,
+    task_labels::LABEL_VOLUME_OWNER,
+};
+use http::Method;
+use nix::sys::statvfs::statvfs;
+use serde_json::Value;
+use std::{path::PathBuf, sync::Arc, time::Duration};
+use swarm_protocol::usage::{DiskUsage, NamedVolume, VolumeList};
+use swarm_types::STACK_LABEL;
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
+
+/// Selects every third report, because the engine calls each volume plugin for a list.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(25);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct EngineStorage {
+    engine: Endpoint,
+    /// Locked during a refresh.
+    progress: Mutex<RefreshProgress>,
+    volumes: watch::Sender<Option<Arc<VolumeList>>>,
+    disk: watch::Sender<Option<DiskUsage>>,
+}
+
+#[derive(Default)]
+struct RefreshProgress {
+    started_at: Option<Instant>,
+    /// Kept until a refresh fails, because the engine starts several processes for each `/info`.
+    root_dir: Option<PathBuf>,
+}
+
+impl EngineStorage {
+    pub(super) fn new(engine: Endpoint) -> Self {
+        Self { engine, progress: Mutex::default(), volumes: watch::Sender::default(), disk: watch::Sender::default() }
+    }
+
+    pub(super) fn volumes(&self) -> Option<Arc<VolumeList>> {
+        self.volumes.borrow().clone()
+    }
+
+    pub(super) fn disk(&self) -> Option<DiskUsage> {
+        *self.disk.borrow()
+    }
+
+    /// Does nothing during another refresh, or soon after one. New tasks end that pause, because they create their volumes.
+    pub(super) async fn refresh(self: Arc<Self>, has_new_tasks: bool) {
+        let Ok(mut progress) = self.progress.try_lock() else { return };
+        if !has_new_tasks && progress.started_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL) {
+            return;
+        }
+        progress.started_at = Some(Instant::now());
+        let response = self.fetch("/volumes").await;
+        let list = parse_volumes(response.as_ref());
+        if self.volumes().is_none_or(|old| old.volumes != list.volumes || old.is_incomplete != list.is_incomplete) {
+            self.volumes.send_replace(Some(Arc::new(VolumeList { revision: rand::random(), ..list })));
+        }
+        if progress.root_dir.is_none() && matches!(self.engine, Endpoint::Unix(_)) {
+            progress.root_dir = self.fetch("/info").await.and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
+        }
+        let root_dir = if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
+        self.disk.send_replace(run_blocking(move || root_dir.and_then(observe_disk)).await);
+    }
+
+    async fn fetch(&self, path: &str) -> Option<Value> {
+        let parsed = match backend::fetch(&self.engine, Method::GET, path, ENGINE_TIMEOUT, RESPONSE_BYTES_MAX).await {
+            Ok(response) if response.status.is_success() => serde_json::from_slice(&response.body).map_err(|error| error.to_string()),
+            Ok(response) => Err(response.error_message()),
+            Err(error) => Err(chain(&error)),
+        };
+        parsed.inspect_err(|error| tracing::debug!(path, error, "could not query the engine for the usage report")).ok()
+    }
+}
+
+/// The total excludes the blocks reserved for root, as the percentage of `df` does. An engine in another mount namespace has no result.
+fn observe_disk(dir: PathBuf) -> Option<DiskUsage> {
+    let disk = statvfs(&dir).ok()?;
+    let used = disk.blocks().saturating_sub(disk.blocks_free());
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+    Some(DiskUsage { total_bytes: bytes(used.saturating_add(disk.blocks_available())), used_bytes: bytes(used) })
+}
+
+fn parse_volumes(response: Option<&Value>) -> VolumeList {
+    let Some(response) = response else { return VolumeList { is_incomplete: true, ..VolumeList::default() } };
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let volumes = response["Volumes"].as_array().into_iter().flatten().map(|volume| {
+        let labels = &volume["Labels"];
+        let stack = labels.get(LABEL_VOLUME_OWNER).unwrap_or(&labels[STACK_LABEL]);
+        NamedVolume { name: text(&volume["Name"]), driver: text(&volume["Driver"]), stack: text(stack) }
+    });
+    // Engines before 23 have no label for anonymous volumes.
+    let is_named = |volume: &NamedVolume| volume.name.len() != 64 || !volume.name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    // A warning names a plugin that did not respond.
+    let is_incomplete = response["Warnings"].get(0).is_some();
+    let mut list = VolumeList { revision: 0, volumes: volumes.filter(is_named).collect(), is_incomplete };
+    list.enforce_limits();
+    list
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_volumes_are_omitted_and_the_owner_decides_the_stack() {
+        let list = parse_volumes(Some(&serde_json::json!({"Warnings": null, "Volumes": [
+            {"Name": "c", "Labels": null},
+            {"Name": "0f".repeat(32)},
+            {"Name": "a", "Labels": {STACK_LABEL: "shop"}},
+            {"Name": "b", "Labels": {STACK_LABEL: "shop", LABEL_VOLUME_OWNER: "blog"}},
+        ]})));
+        let stacks: Vec<_> = list.volumes.iter().map(|volume| (&*volume.name, &*volume.stack)).collect();
+        assert_eq!(stacks, [("a", "shop"), ("b", "blog"), ("c", "")]);
+        assert!(!list.is_incomplete && parse_volumes(None).is_incomplete);
+    }
+}
