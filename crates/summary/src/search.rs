@@ -1,7 +1,7 @@
 //! Finds objects of all kinds by a part of their name or a prefix of their id.
 
 use crate::{
-    Kind, NaturalOrder, Parameters, Reference,
+    ClusterVolumes, Kind, NaturalOrder, Parameters, Reference,
     lists::{visible_objects, visible_users},
     page::node_name,
     stacks::group_services,
@@ -10,25 +10,21 @@ use crate::{
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_state::Task;
-use swarm_types::{MountType, routes::RouteList};
+use swarm_types::routes::RouteList;
 
 const MATCHES_MAX: usize = 10;
 /// A shorter text begins some id by chance.
 const ID_PREFIX_MIN: usize = 4;
 
-/// Whole names come first, then prefixes, then other parts. It finds only the volumes that a service mounts, so it asks no node.
+/// Whole names come first, then prefixes, then other parts.
 #[must_use]
-pub fn find(view: &View, parameters: &Parameters, routes: &RouteList) -> Vec<Reference> {
+pub fn find(view: &View, parameters: &Parameters, routes: &RouteList, volumes: &ClusterVolumes) -> Vec<Reference> {
     let text = parameters.search();
     let tasks: Vec<_> = candidate_tasks(view, text).into_iter().map(|task| (task.id.as_str(), task_name(&view.state, task))).collect();
     let mut objects: Vec<_> = tasks.iter().map(|(id, name)| (Kind::Task, *id, name.as_str())).collect();
     objects.extend(group_services(view).into_keys().map(|name| (Kind::Stack, name, name)));
-    for service in view.services() {
-        objects.push((Kind::Service, service.id.as_str(), &service.current.spec.name));
-        let mounts = service.current.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-        let volumes = mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.contains("{{"));
-        objects.extend(volumes.map(|mount| (Kind::Volume, &*mount.source, &*mount.source)));
-    }
+    objects.extend(view.services().into_iter().map(|service| (Kind::Service, service.id.as_str(), &*service.current.spec.name)));
+    objects.extend(volumes.visible_names(view).map(|name| (Kind::Volume, name, name)));
     objects.extend(view.state.nodes().map(|node| (Kind::Node, node.api.id.as_str(), node_name(node))));
     objects.extend(routes.routes.iter().map(|route| (Kind::Route, &*route.host, &*route.host)));
     objects.extend(visible_users(view).map(|user| (Kind::User, user.id.as_str(), &*user.name)));

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Each step sums the newest report of every node, so the sums do not depend on when the reports arrive.
-//! - A report counts only for the unfinished tasks of its own node, and only up to the resources of that node.
+//! - A report counts only for the unfinished tasks of its own node, and no value exceeds the resources of that node.
 //! - An object without a recent report has no sample.
 
 mod history;

@@ -40,8 +40,10 @@ fn lists_count_tasks_and_put_the_worst_first() {
     let slots = world.get(tasks::slots, "service=shop_web&expand=shop_web.1");
     assert_eq!(columns(&slots, "Phase Earlier History/1/Reason"), ["waiting | 2 | The container exited with code 3."]);
     for (text, expected) in [("SHOP", "shop shop_db shop_web"), ("db.1", "shop_db.1 shop_db.10 shop_db.11")] {
-        let found =
-            world.get(|inputs, parameters| Ok(search::find(inputs.view, parameters, &RouteList::default())), &format!("search={text}"));
+        let found = world.get(
+            |inputs, parameters| Ok(search::find(inputs.view, parameters, &RouteList::default(), &Default::default())),
+            &format!("search={text}"),
+        );
         assert_eq!(columns(&json!({"Rows": found}), "Name").join(" "), expected);
     }
 }

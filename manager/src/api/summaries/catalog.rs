@@ -9,6 +9,7 @@ use crate::api::{
 };
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
+use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_summary::{Inputs, Kind, ManagerState, Parameters, lists, map, nodes, overview, problems, search, services, stacks, tasks};
@@ -22,17 +23,19 @@ pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snaps
     let managers: Vec<_> = peers
         .map(|peer| ManagerState { node: peer.node_id, is_leader: peer.leader, is_reachable: peer.reachable != Some(false) })
         .collect();
-    let inputs =
-        &Inputs { view, now: snapshot.now, usage: &swarm_summary::LatestUsage::default(), tally: &snapshot.tally, managers: &managers };
+    let usage = context.usage.current();
+    let inputs = &Inputs { view, now: snapshot.now, usage: &usage.latest, tally: &snapshot.tally, managers: &managers };
     match name {
         "overview" => encode(overview::build(inputs)),
         "problems" => {
             let of_cluster = check_cluster(snapshot);
-            encode(problems::list(inputs, parameters, &snapshot.routes, &of_cluster.iter().collect::<Vec<_>>())?)
+            let may_run_checks = principal.is_cluster_admin() && view.state.api_port().is_some();
+            let of_nodes = if may_run_checks { context.findings.current() } else { Arc::default() };
+            encode(problems::list(inputs, parameters, &snapshot.routes, &of_cluster.iter().chain(&*of_nodes).collect::<Vec<_>>())?)
         }
         "events" => encode(events::list(&context.events, view, parameters)),
         "map" => encode(map::build(inputs, parameters)?),
-        "search" => encode(search::find(view, parameters, &snapshot.routes)),
+        "search" => encode(search::find(view, parameters, &snapshot.routes, &usage.volumes)),
         "stacks" => encode(stacks::list(inputs, parameters)?),
         "stack" => encode(stacks::detail(inputs, parameters)?),
         "services" => encode(services::list(inputs, parameters)?),
@@ -45,6 +48,8 @@ pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snaps
         "networks" => encode(lists::objects(view, parameters, Kind::Network)?),
         "secrets" => encode(lists::objects(view, parameters, Kind::Secret)?),
         "configs" => encode(lists::objects(view, parameters, Kind::Config)?),
+        "volumes" => encode(usage.volumes.summarize(view, parameters)?),
+        "usage" => encode(usage.history.summarize(view, parameters)?),
         "routes" => encode(lists::routes(view, parameters, &snapshot.routes)?),
         "users" => encode(lists::users(view, parameters)?),
         "audit" => encode(lists::audit(view, parameters)?),
