@@ -45,6 +45,9 @@ pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: 
     let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
     let mut grown = object_usage(state, Some(policy), new);
     grown.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
+    if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
+        grown.extend(growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]));
+    }
     if grown.is_empty() {
         return Ok(false);
     }
@@ -60,6 +63,20 @@ pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: 
     }
     // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
     Ok(grown.iter().any(|(resource, amount)| policy.quota.contains_key(resource) || amount - before[resource] > limits[resource] / 100))
+}
+
+/// One update may trade large tasks for more small ones. While the large ones still run, they count for each further change.
+fn growth_beside_old_tasks(
+    state: &State,
+    policy: &StackPolicy,
+    old: &Service,
+    new: &Service,
+) -> impl Iterator<Item = (QuotaResource, u64)> {
+    let declared = spec_usage(state, Some(policy), &old.current.spec);
+    let running = running_usage(state, policy, old);
+    running_usage(state, policy, new)
+        .into_iter()
+        .filter(move |(resource, amount)| declared[resource] < running[resource] && running[resource] < *amount)
 }
 
 /// Bounds what no resource counts: the number of objects, and the completed tasks that a job keeps.

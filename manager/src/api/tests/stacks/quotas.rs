@@ -111,6 +111,7 @@ async fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
     let id = world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
     allowed(deployer.update("shop_x", "", |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(10 << 20))).await);
     denied(deployer.create(&service("shop_y")).await, "needs 1546MiB");
+    denied(deployer.update("shop_x", "", |spec| with(spec, "/Mode/Replicated/Replicas", json!(100))).await, "needs 1502MiB");
     let mut task = (**world.store.state().task(id).unwrap()).clone();
     task.desired_state = TaskState::Shutdown;
     world.put(Object::Task(Arc::new(task))).await;
