@@ -1,9 +1,22 @@
 import { svelte } from "@sveltejs/vite-plugin-svelte";
+import { readdirSync, readFileSync } from "node:fs";
 import { defineConfig } from "vite";
+
+/** The licenses of the bundled packages require their notices in every copy. Svelte brings `clsx`. */
+const licenses = {
+  name: "licenses",
+  generateBundle() {
+    const notices = [...Object.keys(JSON.parse(readFileSync("package.json")).dependencies), "clsx"].map((name) => {
+      const file = readdirSync(`node_modules/${name}`).find((file) => /^license/i.test(file));
+      return `# ${name}\n\n${readFileSync(`node_modules/${name}/${file}`)}`;
+    });
+    this.emitFile({ type: "asset", fileName: "licenses.txt", source: notices.join("\n") });
+  },
+};
 
 export default defineConfig({
   base: "/ui/",
-  plugins: [svelte()],
+  plugins: [svelte(), licenses],
   build: {
     target: "es2022",
     // The content security policy allows no `data:` URL.
