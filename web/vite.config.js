@@ -2,11 +2,11 @@ import { svelte } from "@sveltejs/vite-plugin-svelte";
 import { readdirSync, readFileSync } from "node:fs";
 import { defineConfig } from "vite";
 
-/** The licenses of the bundled packages require their notices in every copy. Svelte brings `clsx`. */
+/** The licenses of the bundled packages require their notices in every copy. */
 const licenses = {
   name: "licenses",
   generateBundle() {
-    const notices = [...Object.keys(JSON.parse(readFileSync("package.json")).dependencies), "clsx"].map((name) => {
+    const notices = Object.keys(JSON.parse(readFileSync("package.json")).dependencies).map((name) => {
       const file = readdirSync(`node_modules/${name}`).find((file) => /^license/i.test(file));
       return `# ${name}\n\n${readFileSync(`node_modules/${name}/${file}`)}`;
     });
