@@ -14,9 +14,9 @@ export const ALL_BYTES_MAX = 400_000;
 /** The screens in the navigation of an admin. */
 export const SECTIONS = ["", ..."map stacks services routes nodes networks volumes secrets configs users audit".split(" ")];
 
-export function launch() {
+export function launch(...flags) {
   const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
-  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server", "--ignore-certificate-errors"] });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server", "--ignore-certificate-errors", ...flags] });
 }
 
 /** Creates a browser profile. `faults` receives its script errors, its policy violations and its requests to other origins. */

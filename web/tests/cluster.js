@@ -7,6 +7,8 @@ import { split } from "shlex";
 import { TIMEOUT_MS, until } from "./browser.js";
 
 export const HOSTS = ["h1", "h2", "h3"];
+/** The browser resolves this name to the proxy of h1. */
+export const UI_HOST = "ui.test";
 const BED = process.env.SWARM_BED;
 
 async function run(program, args, input) {
@@ -20,6 +22,7 @@ export function swarm(line, { host = "h1", input } = {}) {
 }
 
 export function originOf(host) {
+  if (host === UI_HOST) return `https://${host}`;
   const [, address] = readFileSync(`${BED}/hosts`, "utf8").match(new RegExp(`^(\\S+) ${host}$`, "m"));
   return `https://${address}:2376`;
 }
@@ -42,9 +45,10 @@ export function runningTasks(service, count) {
 export const findLeader = () =>
   until("a leader", async () => (await swarm("node ls --format '{{.Hostname}} {{.ManagerStatus}}'")).match(/(\w+) Leader/)?.[1]);
 
-/** Cuts a host off from the other hosts during `steps`. The browser still reaches it. */
-export async function whileCutOff(host, steps) {
-  const rules = `type filter hook forward priority 0; iifname ${host} drop; oifname ${host} drop;`;
+/** Cuts a host off from the other hosts during `steps`. The browser still reaches it, and with `keepsApi` the proxies do. */
+export async function whileCutOff(host, steps, { keepsApi } = {}) {
+  const exceptions = keepsApi ? "ether type arp accept; tcp dport 2376 accept; tcp sport 2376 accept;" : "";
+  const rules = `type filter hook forward priority 0; ${exceptions} iifname ${host} drop; oifname ${host} drop;`;
   await run("nft", [`table bridge web { chain forward { ${rules} }; }`]);
   try {
     await steps();

@@ -2,11 +2,11 @@
 // Every check also fails on a script error, a violation of the content security policy, or a request to another origin.
 
 import { launch, newProfile, usable } from "./browser.js";
-import { originOf, swarm } from "./cluster.js";
+import { UI_HOST, originOf, swarm } from "./cluster.js";
 import { findViolations, seeTitle } from "./page.js";
 
 const { default: check } = await import(`./checks/${process.argv[2]}.js`);
-const browser = await launch();
+const browser = await launch(`--host-resolver-rules=MAP ${UI_HOST} ${new URL(originOf("h1")).hostname}`);
 const faults = [];
 
 /** Opens a tab in a new profile for the port of a manager. */

@@ -21,6 +21,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("every screen is accessible, and the keyboard searches", |cluster| browser::run(cluster, "screens")),
     ("a viewer and a deployer get only what their roles allow", |cluster| browser::run(cluster, "roles")),
     ("the page survives an election, a lost quorum and a restart", |cluster| browser::run(cluster, "outages")),
+    ("the proxy serves the page and a terminal, and avoids a lost manager", |cluster| browser::run(cluster, "proxy")),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

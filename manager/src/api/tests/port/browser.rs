@@ -63,6 +63,9 @@ impl Browser {
 async fn open_port() -> (World, Browser) {
     let mut world = World::new();
     world.port = world.port.with_web_files(FILES);
+    let mut manager = (**world.store.state().node(node_id(1)).unwrap()).clone();
+    manager.manager_addr = Some("10.0.0.1:2377".to_owned());
+    world.put(Object::Node(Arc::new(manager))).await;
     set_port(&world, true).await;
     let trust = without_credential(&create_user(&world, "ann", of_stack("viewer", "shop"), "token").await);
     let browser = Browser { dialer: Dialer::listen(&world).await, trust, headers: BTreeMap::new() };
