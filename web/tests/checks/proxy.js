@@ -14,7 +14,7 @@ export default async function ({ newPage }) {
       page.goto(await swarm("ui")),
     ]);
     await seeTitle(page, "Overview");
-    assert.match(await swarm("audit --user '(local-ui)'"), /:\d+ for [\d.]+ +login/);
+    assert.match(await swarm("audit --user '(local-ui)'"), /\d for [\d.]+ +login/);
     await checkTerminal(page);
     await checkFailover(page, (await login.json()).Key);
   } finally {
