@@ -16,6 +16,7 @@ use std::{
     net::IpAddr,
     time::Duration,
 };
+use swarm_access::View;
 use swarm_planner::service_status;
 use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
@@ -36,7 +37,15 @@ pub(super) fn list_routes(state: &State, now: Timestamp) -> RouteList {
     list_routes_for(state, now, &|_| true)
 }
 
-pub(crate) fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> RouteList {
+pub(crate) fn visible_routes(view: &View, now: Timestamp) -> RouteList {
+    let mut list = list_routes_for(&view.state, now, &|labels| view.covers(labels));
+    list.routes.retain(|route| {
+        view.state.service_named(&route.service).map_or(view.principal.rights.cluster, |service| view.shows_service(service))
+    });
+    list
+}
+
+fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> RouteList {
     let ca_cert = state.cluster().and_then(|cluster| cluster.route_ca.as_ref()).map(|root| root.chain.clone()).unwrap_or_default();
     let Some(proxy) = state.proxy() else { return RouteList { ca_cert, ..RouteList::default() } };
     let compiled = compile_routes_for(state, shows);

@@ -20,6 +20,8 @@ const FOREIGN_PHRASES: &[&str] = &[
     // dockerd in swarm mode, which the CLI also talks to
     "could not choose an IP address to advertise",
     "could not find the system's IP address",
+    // The error of a task in Docker's API, which has no code
+    "dockerexec: unhealthy container",
 ];
 /// Files that name a path of the Engine API which is spelled like one of ours.
 const ENGINE_API_PATHS: &[(&str, &str)] =

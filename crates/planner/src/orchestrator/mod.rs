@@ -11,7 +11,7 @@ mod job;
 pub(crate) mod orphans;
 mod reaper;
 mod replicated;
-pub(crate) mod restart;
+mod restart;
 mod service_pass;
 mod steady_state;
 mod update_settings;

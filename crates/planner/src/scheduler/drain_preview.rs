@@ -6,13 +6,12 @@ use super::{
 };
 use crate::{
     accounting::loads::Loads,
-    orchestrator::restart::policy_allows_restart,
     predicates::{is_draining, is_live},
     template::Templates,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{State, Task};
-use swarm_types::{Availability, NodeId};
+use swarm_types::{Availability, NodeId, RestartCondition};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DrainOutcome {
@@ -43,7 +42,7 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
 
 fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mut Loads) -> Option<DrainOutcome> {
     let service = state.service(task.service_id?)?;
-    if task.slot == 0 || !policy_allows_restart(&templates.get(task.spec)?.restart, task) {
+    if task.slot == 0 || templates.get(task.spec)?.restart.condition == RestartCondition::None {
         return Some(DrainOutcome::Stops);
     }
     let spec = service.current.template;

@@ -9,10 +9,12 @@ mod events;
 mod peers;
 mod snapshot;
 mod subscription;
+mod summarizer;
 mod work_queue;
 
 pub(super) use snapshot::Snapshot;
 pub(super) use subscription::{QueryResult, Subscription};
+pub(super) use summarizer::Summarizer;
 pub(super) use work_queue::RateBudget;
 
 use super::{
@@ -25,13 +27,6 @@ use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::{Principal, View};
 
-#[derive(Default)]
-pub(super) struct Summarizer {
-    queue: work_queue::WorkQueue,
-    snapshots: snapshot::SnapshotCache,
-    peers: peers::PeerCache,
-}
-
 pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let snapshot = take_snapshot(context, &view.principal, view.state.last_change()).await?;
@@ -43,7 +38,7 @@ pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) ->
 
 /// Returns a recent snapshot that includes the change with this log index.
 pub(super) async fn take_snapshot(context: &Context, principal: &Principal, change: u64) -> ApiResult<Arc<Snapshot>> {
-    let peers = context.summarizer.peers.current(context).await;
+    let peers = peers::current(context).await;
     run_in_turn(context, principal, move |context, principal| {
         context.summarizer.snapshots.get(View { state: context.store.state(), principal: principal.clone() }, peers, change)
     })

@@ -6,10 +6,7 @@ use crate::{
 };
 use axum::body::{Body, to_bytes};
 use http::Request;
-use std::{
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::time::Duration;
 use swarm_engine_api::with_parameter;
 use swarm_types::{Node, NodeId, Reachability, RemoteManager, limits::OPERATOR_BATCH_BYTES_MAX};
 use tokio::time::{Instant, timeout};
@@ -19,47 +16,33 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(2500);
 /// A summary uses the earlier response after this time, so a leader that does not respond delays no screen.
 const RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
-#[derive(Default)]
-pub(super) struct PeerCache(Mutex<LeaderReport>);
-
-#[derive(Default)]
-struct LeaderReport {
-    requested_at: Option<Instant>,
-    unreachable: Vec<NodeId>,
+pub(super) async fn current(context: &Context) -> Vec<Peer> {
+    let leadership = context.store.leadership().borrow().clone();
+    match leadership {
+        Leadership::Local { .. } => return context.store.peers(),
+        Leadership::Other(leader) if begin_refresh(context) => {
+            drop(timeout(RESPONSE_WAIT, tokio::spawn(refresh(context.clone(), leader))).await)
+        }
+        Leadership::Other(_) | Leadership::None => {}
+    }
+    let mut peers = context.store.peers();
+    let report = context.summarizer.leader_report();
+    peers.iter_mut().for_each(|peer| peer.reachable = Some(peer.leader || !report.unreachable.contains(&peer.node_id)));
+    peers
 }
 
-impl PeerCache {
-    pub(super) async fn current(&self, context: &Context) -> Vec<Peer> {
-        let leadership = context.store.leadership().borrow().clone();
-        match leadership {
-            Leadership::Local { .. } => return context.store.peers(),
-            Leadership::Other(leader) if self.begin_refresh() => {
-                drop(timeout(RESPONSE_WAIT, tokio::spawn(refresh(context.clone(), leader))).await)
-            }
-            Leadership::Other(_) | Leadership::None => {}
-        }
-        let mut peers = context.store.peers();
-        peers.iter_mut().for_each(|peer| peer.reachable = Some(peer.leader || !self.lock().unreachable.contains(&peer.node_id)));
-        peers
+fn begin_refresh(context: &Context) -> bool {
+    let mut report = context.summarizer.leader_report();
+    let is_due = report.requested_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
+    if is_due {
+        report.requested_at = Some(Instant::now());
     }
-
-    fn begin_refresh(&self) -> bool {
-        let mut report = self.lock();
-        let is_due = report.requested_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
-        if is_due {
-            report.requested_at = Some(Instant::now());
-        }
-        is_due
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LeaderReport> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
+    is_due
 }
 
 async fn refresh(context: Context, leader: RemoteManager) {
     match timeout(REFRESH_INTERVAL, fetch_unreachable(&context, &leader)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(unreachable) => context.summarizer.peers.lock().unreachable = unreachable,
+        Ok(unreachable) => context.summarizer.leader_report().unreachable = unreachable,
         Err(error) => tracing::debug!(%error, "could not ask the leader which managers it reaches"),
     }
 }

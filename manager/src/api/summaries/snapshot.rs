@@ -1,6 +1,6 @@
 //! Shares the passes over the whole cluster between the clients that have equal rights.
 
-use crate::{api::handlers::routes::visible_routes, store::Peer};
+use crate::{proxy::visible_routes, store::Peer};
 use std::{
     sync::{Arc, Mutex, Weak},
     time::Duration,
@@ -49,7 +49,7 @@ impl SnapshotCache {
         let taken_at = Instant::now();
         let now = crate::now();
         let tally = Tally::new(&view, now);
-        let routes = visible_routes(&view);
+        let routes = visible_routes(&view, now);
         let lifetime = (taken_at.elapsed() * AGE_PER_COST).clamp(AGE_MIN, AGE_MAX);
         let snapshot =
             Arc::new(Snapshot { state: view.state, now, peers, tally, routes, rights: view.principal.rights, taken_at, lifetime });
