@@ -23,6 +23,9 @@
     border-radius: inherit;
     background: var(--tone);
   }
+  .warn span {
+    background: #eba228;
+  }
   i {
     position: absolute;
     top: -3px;

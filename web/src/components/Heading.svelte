@@ -42,7 +42,7 @@
 <style>
   .title {
     display: grid;
-    flex: 1 1 260px;
+    flex: auto;
     gap: 3px;
     justify-items: start;
   }

@@ -14,7 +14,7 @@
   <Empty
     isError={source.error.status !== 404}
     title={TITLES[source.error.status] ?? "This could not be loaded"}
-    text={source.error.message}
+    text={source.error.status === 404 ? "It has been removed, or it is outside of your stacks." : source.error.message}
   />
 {:else if source.isLoading && ["offline", "no-quorum"].includes(connection.state)}
   <Empty title="Waiting for the cluster" text="This loads as soon as the cluster responds." />

@@ -26,25 +26,24 @@
 
 <Heading title="Overview" />
 
-<Loaded source={problems}>
-  {#snippet children(page)}
-    <Problems problems={page} />
-    {#if !page.Total && connection.state === "live"}
-      <div class="verdict notice good row">
-        <span class="symbol"><Check /></span>
-        <div>
-          <h2>Everything is well</h2>
-          <p class="muted">
-            {connection.session?.Rights.Cluster ? "No service, node or certificate" : "Nothing in your stacks"} needs attention.
-          </p>
-        </div>
-      </div>
-    {/if}
-  {/snippet}
-</Loaded>
-
 <Loaded source={overview}>
   {#snippet children({ Services, Tasks, Nodes, Managers, CPU, Memory, Updates })}
+    <Loaded source={problems}>
+      {#snippet children(page)}
+        <Problems problems={page} />
+        {#if !page.Total && connection.state === "live"}
+          <div class="verdict notice good row">
+            <span class="symbol"><Check /></span>
+            <div>
+              <h2>Everything is well</h2>
+              <p class="muted">
+                {connection.session?.Rights.Cluster ? "No service, node or certificate" : "Nothing in your stacks"} needs attention.
+              </p>
+            </div>
+          </div>
+        {/if}
+      {/snippet}
+    </Loaded>
     <div class="columns figures">
       {@render figure("Services healthy", Services.Healthy, Services.Total, `${pathTo("services")}?sort=health`)}
       {@render figure("Tasks running", Tasks.Running, Tasks.Desired, pathTo("map"))}

@@ -32,7 +32,11 @@
           <p class="toned {Severity === 'error' ? 'bad' : 'warn'}"><Prose text={Message} /><small><Prose text={Advice} /></small></p>
         {/each}
       </td>
-      <td class="nowrap"><a href={pathTo("services", route.Service)}>{route.Service}</a></td>
+      <td class="nowrap">
+        {#if route.Service === "(web-ui)"}<span class="muted">This web UI</span>{:else}<a href={pathTo("services", route.Service)}
+            >{route.Service}</a
+          >{/if}
+      </td>
       <td data-label="Healthy tasks" class={route.HealthyTasks ? "" : "bad toned"}>{route.HealthyTasks}/{route.DesiredTasks}</td>
       <td>
         {#each route.Certificates as { Name, Source, Secret, ExpiresAt }}

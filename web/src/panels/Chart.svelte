@@ -11,15 +11,15 @@
     history: UsageHistory;
     column: number;
     errorColumn?: number;
-    /** The axis ends at this value times a power of two, so that noise stays flat. */
-    scaleMin: number;
+    /** Rounds the largest sample up. A lower bound keeps noise flat. */
+    axisMax: (max: number) => number;
     format: (value: number) => string;
   }
 
   const HEIGHT = 116;
   const SPAN_SECONDS_MIN = 300;
 
-  let { title, history, column, errorColumn = -1, scaleMin, format }: Props = $props();
+  let { title, history, column, errorColumn = -1, axisMax, format }: Props = $props();
   let width = $state(0);
   let hovered = $state<number | null>();
 
@@ -44,12 +44,12 @@
       padding: [10, 14, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false } },
-      scales: { y: { range: (_plot, _min, max) => [0, scaleMin * 2 ** Math.max(0, Math.ceil(Math.log2(max / scaleMin)))] } },
+      scales: { y: { range: (_plot, _min, max) => [0, axisMax(max)] } },
       axes: [
         { ...axis, size: 22, grid: { show: false }, incrs: [60, 120, 300, 600, 1200, 1800], values: (_plot, times) => times.map(clock) },
         {
           ...axis,
-          size: 52,
+          size: 58,
           grid: { stroke: colour("line"), width: 1 },
           splits: (_plot, _axis, _min, max) => [0, max / 2, max],
           values: (_plot, values) => values.map(format),

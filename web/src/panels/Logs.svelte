@@ -171,4 +171,16 @@
     overflow: hidden;
     white-space: pre-wrap;
   }
+  @media (max-width: 720px) {
+    header small {
+      flex: 100%;
+      order: 1;
+    }
+    small:empty {
+      display: none;
+    }
+    .line {
+      padding-block: 3px;
+    }
+  }
 </style>

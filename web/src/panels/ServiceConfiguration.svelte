@@ -46,3 +46,10 @@
     </dl>
   </section>
 </div>
+
+<style>
+  pre {
+    padding-left: 2ch;
+    text-indent: -2ch;
+  }
+</style>
