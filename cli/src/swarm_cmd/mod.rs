@@ -25,7 +25,7 @@ use stored_spec::stored_spec;
 use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
-const API_HINT: &str = "The API port is on. Run 'swarm user create' to give a user access.";
+const API_HINT: &str = "The API port is on. Run 'swarm ui' for the web UI, or 'swarm user create' to give a user access.";
 const PROXY_HINT: &str = "The proxy is on. Run 'swarm route ls' to see its routes and certificates.";
 
 #[derive(clap::Subcommand, Debug)]

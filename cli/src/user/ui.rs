@@ -32,7 +32,8 @@ pub(crate) async fn run(args: &UiArgs, invocation: &Invocation, cli: &Cli) -> Cl
     let user = args.user.clone().unwrap_or_default();
     if args.logout.unwrap_or_default() {
         cli.api.delete(&Filters::default().url("/swarm/sessions", &[("user", &user)])).await?;
-        return print_line(&format!("All browsers of {} are logged out.", args.user.as_deref().unwrap_or("yours")));
+        let owner = args.user.as_ref().map_or("your browsers".to_owned(), |name| format!("browsers of {name}"));
+        return print_line(&format!("Logged out all {owner}."));
     }
     let link: LoginLink = cli.api.post("/swarm/login-links", &LoginLinkRequest { user }).await?;
     let url = link.urls.first().ok_or("the manager knows no address of the API port; set one with `swarm update --api-host`")?;
