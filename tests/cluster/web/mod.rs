@@ -3,6 +3,7 @@
 //! The API port and the proxy are on. Each check removes its services, and leaves all managers running.
 
 mod browser;
+mod node_reports;
 
 use anyhow::Result;
 use swarm_testkit::Cluster;
@@ -17,6 +18,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("dialogs deploy, update, roll back and scale a service", |cluster| browser::run(cluster, "deploy")),
     ("the overview shows a failure, its cause and its log", |cluster| browser::run(cluster, "failure")),
     ("logs are text, and the terminal takes input", |cluster| browser::run(cluster, "logs")),
+    ("every manager has the usage, the volumes and the logs of all nodes", node_reports::reach_every_manager),
     ("a drain does what its preview says", |cluster| browser::run(cluster, "drain")),
     ("every screen is accessible, and the keyboard searches", |cluster| browser::run(cluster, "screens")),
     ("a viewer and a deployer get only what their roles allow", |cluster| browser::run(cluster, "roles")),

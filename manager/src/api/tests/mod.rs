@@ -60,6 +60,7 @@ impl NodeNotifier for NoNodes {
 
 /// A cluster of one manager and its API.
 struct World {
+    context: Context,
     store: Store,
     log: Arc<LocalLog>,
     leadership: watch::Sender<Leadership>,
@@ -113,8 +114,8 @@ impl World {
         let logs = Logs::new(store.clone(), Arc::new(NoNodes));
         let context = Context::new(store.clone(), forward, node_id(1), events, logs);
         let port = super::Port::new(context.clone());
-        let router = router(context);
-        Self { store, log, leadership, port, router }
+        let router = router(context.clone());
+        Self { context, store, log, leadership, port, router }
     }
 
     async fn put(&self, object: Object) {

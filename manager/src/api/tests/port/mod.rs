@@ -2,6 +2,7 @@
 
 mod browser;
 mod connections;
+mod node_reports;
 mod revocation;
 mod route_table;
 mod summaries;
