@@ -3,6 +3,10 @@
 //! While the API port is on, each manager requests a report through each of its sessions. It then fetches the reports of the other managers.
 //! A list of volumes travels only to a receiver that lacks its revision.
 
+mod volumes;
+
+pub use volumes::{NamedVolume, VolumeList};
+
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_types::{NodeId, ServiceId, TaskId};
@@ -10,9 +14,6 @@ use swarm_types::{NodeId, ServiceId, TaskId};
 /// These limits keep a report below `NODE_MESSAGE_BYTES_MAX`. Further entries are dropped.
 const TASKS_MAX: usize = 4000;
 const SERVICES_MAX: usize = 1000;
-const VOLUMES_MAX: usize = 2000;
-/// For all texts of one volume together.
-const VOLUME_BYTES_MAX: usize = 512;
 
 /// Rates are averages since the previous report.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -61,37 +62,6 @@ pub struct RequestRates {
     pub errors_per_minute: u32,
 }
 
-/// The named volumes of one engine.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeList {
-    /// Differs between any two different lists of one node.
-    pub revision: u64,
-    pub volumes: Vec<NamedVolume>,
-    /// Set if the engine did not respond, or if volumes exceed the limits.
-    pub is_incomplete: bool,
-}
-
-impl VolumeList {
-    /// Sorts the volumes by name, and drops duplicates and those beyond the limits.
-    pub fn enforce_limits(&mut self) {
-        self.volumes.sort_unstable();
-        self.volumes.dedup_by(|a, b| a.name == b.name);
-        let count = self.volumes.len();
-        self.volumes.retain(|volume| volume.name.len() + volume.driver.len() + volume.stack.len() <= VOLUME_BYTES_MAX);
-        self.volumes.truncate(VOLUMES_MAX);
-        self.volumes.shrink_to_fit();
-        self.is_incomplete |= self.volumes.len() < count;
-    }
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct NamedVolume {
-    pub name: String,
-    pub driver: String,
-    /// Empty outside of a stack.
-    pub stack: String,
-}
-
 /// Requests the newest reports of the nodes that have a session with the receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRequest {
@@ -111,7 +81,7 @@ pub struct NodeReport {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{volumes::*, *};
     use crate::{FromAgent, encode};
 
     #[test]
