@@ -18,8 +18,8 @@ use tempfile::TempDir;
 
 /// How long a manager may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Listening ports, below the ephemeral range.
-const PORTS: std::ops::Range<u16> = 10_000..32_000;
+/// Listening ports, below the ephemeral range and the range of published ports, which the API port refuses.
+const PORTS: std::ops::Range<u16> = 10_000..30_000;
 const TRIES_MAX: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
