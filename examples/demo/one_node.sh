@@ -84,13 +84,13 @@ demo_containers() {
 	done
 }
 
-# dockerd leaves its bridge and its firewall rules behind when it stops.
+# dockerd leaves its bridges and its firewall rules behind when it stops.
 restore_network() {
 	[ -f "$demo_dir/network-before" ] || return 0
 	read -r forwarding policy <"$demo_dir/network-before"
 	for table in filter nat; do
 		# Rules go first, because a chain cannot be deleted while a rule refers to it.
-		iptables-save -t "$table" | sed -n '/DOCKER\|docker0/s/^-A //p' | while read -r rule; do
+		iptables-save -t "$table" | sed -n '/DOCKER\|docker0\|docker_gwbridge/s/^-A //p' | while read -r rule; do
 			# shellcheck disable=SC2086 # A rule is several arguments, none of them quoted.
 			iptables -t "$table" -D $rule
 		done
@@ -100,7 +100,7 @@ restore_network() {
 	done
 	iptables -P FORWARD "$policy"
 	echo "$forwarding" >/proc/sys/net/ipv4/ip_forward
-	ip link del docker0 2>/dev/null || true
+	for bridge in docker0 docker_gwbridge; do ip link del "$bridge" 2>/dev/null || true; done
 }
 
 # Computes the prefix of an agent's kernel objects, as crates/dataplane does.
