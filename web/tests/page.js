@@ -31,13 +31,6 @@ export async function confirm(dialog, verb) {
   await dialog.waitFor({ state: "detached" });
 }
 
-/** The test images are in no registry, so the dialog ends with a warning. */
-export async function confirmImage(dialog, verb) {
-  await press(dialog, verb);
-  await see(dialog, "each node resolves the tag itself");
-  await confirm(dialog, "Close");
-}
-
 /** Runs axe on the current screen in both themes and both sizes, and returns the violations. */
 export async function findViolations(page) {
   const violations = [];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { swarm } from "../cluster.js";
-import { confirm, confirmImage, follow, openDialog, press, see } from "../page.js";
+import { confirm, follow, openDialog, press, see } from "../page.js";
 
 const inspect = async () => JSON.parse(await swarm("service inspect site"))[0].Spec;
 
@@ -10,16 +10,16 @@ export default async function ({ logIn, checkAccessibility }) {
   const dialog = await openDialog(page, "New service", { Name: "site", Image: "swarm-test/web:1", Environment: "COLOUR=blue" });
   await see(dialog, "swarm service create --name site --replicas 1 --env COLOUR=blue swarm-test/web:1");
   await checkAccessibility(page);
-  await confirmImage(dialog, "Deploy");
+  await confirm(dialog, "Deploy");
   await see(page, "swarm-test/web:1 · 1 of 1 task");
 
   await openDialog(page, "Image", { Image: "swarm-test/web:2" });
   await see(dialog, "The service is unavailable until a new task runs.");
-  await confirmImage(dialog, "Update");
+  await confirm(dialog, "Update");
   await page.getByRole("row", { name: /web:2.*Running/ }).waitFor();
 
   await openDialog(page, "Roll back");
-  await see(dialog, "swarm-test/web:2 → swarm-test/web:1");
+  await see(dialog, /web:2\S*\s+→\s+\S*web:1/);
   await see(dialog, "swarm service rollback site");
   await confirm(dialog, "Roll back");
   await page.getByRole("row", { name: /web:1.*Running/ }).waitFor();

@@ -14,7 +14,7 @@ export default async function ({ logIn, checkAccessibility }) {
   await follow(card, node);
   const dialog = await openDialog(page, "Drain");
   await see(dialog, new RegExp(`mover.1\\s*${node}\\s*→\\s*h\\d`));
-  await see(dialog, "No other node can take 1 task.");
+  await see(dialog, "1 task will find no other node.");
   await see(dialog, `swarm node update --availability drain ${node}`);
   await checkAccessibility(page);
   await confirm(dialog, "Drain");

@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import { SECTIONS, visit } from "../browser.js";
 import { HOSTS, createService, runningTasks, swarm } from "../cluster.js";
-import { confirmImage, expectAbsent, follow, openDialog, press, see, seeTitle } from "../page.js";
+import { confirm, expectAbsent, follow, openDialog, press, see, seeTitle } from "../page.js";
 
 export default async function ({ logIn }) {
   await createService("bank_vault", "--env PIN=four-two swarm-test/sleep");
   await swarm("user create vera --role viewer --cluster --token");
   await swarm("user create dora --role deployer --stack blog --token");
-  // This cluster has no worker.
-  await swarm("stack grant blog --managers");
+  // This cluster has no worker and no registry.
+  await swarm("stack grant blog --managers --image swarm-test/web");
   const [task] = await runningTasks("bank_vault", 1);
   await checkViewer(await logIn({ user: "vera" }), task);
   await checkDeployer(await logIn({ user: "dora" }));
@@ -37,12 +37,15 @@ async function checkViewer(page, task) {
 }
 
 async function checkDeployer(page) {
+  await follow(page, "Networks");
+  await confirm(await openDialog(page, "New network", { Name: "net" }), "Create");
   await follow(page, "Services");
   const dialog = await openDialog(page, "New service", { Name: "web", Image: "swarm-test/web:1", "Published port": "8080:8080" });
   await press(dialog, "Deploy");
   await see(dialog.getByRole("alert"), "swarm stack grant");
   await dialog.getByLabel("Published port").clear();
-  await confirmImage(dialog, "Deploy");
+  await dialog.getByLabel("Network").fill("blog_net");
+  await confirm(dialog, "Deploy");
   await seeTitle(page, "blog_web");
   await see(page, "· 1 of 1 task");
 
