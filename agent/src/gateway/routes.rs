@@ -377,6 +377,8 @@ mod tests {
                 let request = format!("{} {path}", method.to_uppercase());
                 match operation["x-served-by"] == "agent" {
                     true => documented.push(request),
+                    // Only the API port serves the terminal.
+                    false if path == "/exec/{id}/ws" => {}
                     false => assert!(describe(Host, &request).ends_with(" Manager"), "{request}"),
                 }
             }
