@@ -17,7 +17,6 @@
   const KEPT_LINES_MAX = 10_000;
   const LINES_PER_PAGE = 300;
   const RENDER_INTERVAL_MS = 150;
-  const DOWNLOAD_BYTES_MAX = 256 * 2 ** 20;
 
   let { kind, name }: { kind: "stack" | "service" | "task"; name: string } = $props();
   let lines = $state.raw<(LogLine & { plainText: string })[]>([]);
@@ -73,18 +72,13 @@
 
   async function save() {
     const parts: Blob[] = [];
-    const abort = new AbortController();
-    let size = 0;
     isDownloading = true;
     try {
-      for await (const batch of readLogs({ [kind]: route.id, tail: "all" }, abort.signal)) {
+      for await (const batch of readLogs({ [kind]: route.id, tail: "all" })) {
         parts.push(new Blob(batch.map((line) => `${line.Time} ${line.Task}@${line.Node} ${Anser.ansiToText(line.Text)}\n`)));
-        size += parts.at(-1)!.size;
-        if (size > DOWNLOAD_BYTES_MAX) throw new Error("The log is too large for a browser. Save it with `swarm service logs`.");
       }
       download(`${name}.log`, parts);
     } catch (error) {
-      abort.abort();
       notifyError(error);
     }
     isDownloading = false;
