@@ -17,13 +17,14 @@ const DOWN: &str = "down";
 const DISCONNECTED: &str = "not connected";
 
 /// Equal findings of several nodes become one problem.
-pub(super) fn list(inputs: &Inputs<'_>, findings: &[&Finding], only: Option<NodeId>) -> Vec<Problem> {
+pub(super) fn list(inputs: &Inputs<'_>, findings: &[&Finding], of_routes: &BTreeSet<&str>, only: Option<NodeId>) -> Vec<Problem> {
     let state = &inputs.view.state;
     let mut findings: Vec<_> = findings.iter().copied().filter(|finding| is_relevant(inputs, finding)).collect();
     let reporting: BTreeSet<_> = findings.iter().filter_map(|finding| finding.node_id).collect();
     let others = state.nodes().filter(|node| !reporting.contains(&node.id()));
     let observed: Vec<_> = others.filter_map(|node| Some(check_status(inputs, node)?.on_node(Some(node.id()), ""))).collect();
     findings.extend(&observed);
+    findings.retain(|finding| !of_routes.contains(finding.message.trim_start_matches("proxy: ")));
     let mut groups = BTreeMap::<_, (&Finding, Vec<&Node>)>::new();
     for finding in findings.into_iter().filter(|finding| only.is_none() || finding.node_id == only) {
         let key = (finding.node_id.is_some(), finding.check != DOWN, &finding.check, &finding.message, &finding.advice, finding.severity);

@@ -48,7 +48,9 @@ pub fn list(
     // The problems of nodes come first, because they often cause those of services.
     let mut problems = Vec::new();
     if view.principal.rights.cluster && service.is_none() && parameters.get("stack").is_none() {
-        problems = cluster::list(inputs, findings, node);
+        // A proxy also reports the wrong port of a route, which is no fault of its node.
+        let of_routes = routes.routes.iter().flat_map(|route| &route.problems).map(|finding| finding.message.as_str()).collect();
+        problems = cluster::list(inputs, findings, &of_routes, node);
     }
     if node.is_none() {
         problems.extend(service::list(inputs, is_match));

@@ -18,12 +18,16 @@ use swarm_types::{Severity, TaskState, UpdateState};
 const ROLLBACK_NOTICE: Duration = Duration::from_secs(15 * 60);
 /// A fault may come from an update that completed this recently.
 const RECENT_UPDATE: Duration = Duration::from_secs(3600);
+/// The planner needs less time to create the tasks of a new spec.
+const PLAN_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in inputs.view.services() {
         let tally = &inputs.tally.services[&service.id];
-        if tally.health >= Health::Complete || !is_match(service) {
+        let lacks_node =
+            service.current.spec.mode.global.is_some() && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
+        if (tally.health >= Health::Complete && !lacks_node) || !is_match(service) {
             continue;
         }
         let of_tasks = tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault));
@@ -32,6 +36,7 @@ pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> 
                 Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks }
             }
             (Some(problem), None) | (_, Some(problem)) => problem,
+            (None, None) if lacks_node => describe_missing_node(service),
             (None, None) => continue,
         };
         problems.push((NaturalOrder(&service.current.spec.name), Problem { object: Some(Reference::service(service)), ..problem }));
@@ -75,6 +80,17 @@ fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, 
         task_id: has_container(task).then_some(task.id),
         suggests_rollback: task.spec == service.current.template && tally.lost_node.is_none() && has_recent_update(inputs, service),
         object: None,
+    }
+}
+
+/// A global service has no waiting task that could explain this.
+fn describe_missing_node(service: &Service) -> Problem {
+    Problem {
+        severity: Severity::Warning,
+        title: format!("{} runs on no node", service.current.spec.name),
+        cause: "No ready and active node is suitable for this global service.".to_owned(),
+        advice: "Change the constraints of the service, or provide a node that satisfies them.".to_owned(),
+        ..Problem::default()
     }
 }
 

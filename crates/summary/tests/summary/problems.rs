@@ -91,6 +91,17 @@ fn only_a_failure_of_a_job_is_a_problem() {
 }
 
 #[test]
+fn a_global_service_without_a_node_is_a_problem() {
+    let mut world = World::with_nodes(1);
+    for (node, titles) in [("n2", &["web runs on no node"][..]), ("n1", &[])] {
+        let placement = json!({"Constraints": [format!("node.hostname=={node}")]});
+        world.deploy("web", "app", json!({"Mode": {"Global": {}}, "TaskTemplate": {"Placement": placement}}));
+        world.run(10);
+        assert_eq!(columns(&world.problems(""), "Title"), titles);
+    }
+}
+
+#[test]
 fn a_paused_update_suggests_a_rollback() {
     let mut world = World::with_nodes(1);
     for image in ["app", "missing"] {
