@@ -67,8 +67,13 @@ export function pairEditor(stored: string[], noun: "env" | "label") {
     const changes = differences(new Map(editable.map(splitPair)), new Map(parsePairs(text).map(splitPair)));
     const added = changes.filter(({ to }) => to !== undefined).map(({ name, to }) => `${name}=${to}`);
     const removed = changes.filter(({ to }) => to === undefined).map(({ name }) => name);
-    const kept = stored.filter((pair) => !changes.some(({ name }) => name === splitPair(pair)[0]));
-    return { changes, pairs: [...kept, ...added], flags: [...flags(`--${noun}-add`, ...added), ...flags(`--${noun}-rm`, ...removed)] };
+    // A changed pair keeps its place, as on the command line, because another order would replace the tasks at the next deploy.
+    const nameOf = (pair: string) => splitPair(pair)[0];
+    const kept = stored
+      .filter((pair) => !removed.includes(nameOf(pair)))
+      .map((old) => added.find((pair) => nameOf(pair) === nameOf(old)) ?? old);
+    const pairs = [...kept, ...added.filter((pair) => !kept.includes(pair))];
+    return { changes, pairs, flags: [...flags(`--${noun}-add`, ...added), ...flags(`--${noun}-rm`, ...removed)] };
   };
   return { field, read };
 }

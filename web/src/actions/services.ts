@@ -10,14 +10,16 @@ import { command, diffSpecs, flags, inStack, pairEditor, pairs, parseCount, pars
 
 const inspect = (row: ServiceRow) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
 
-function describeRollout({ Desired, Mode }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
+function describeRollout({ Desired, Mode, Update }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
   if (Mode.endsWith("job")) return { effect: "The job runs again." };
   if (!Desired) return { effect: "The service has no task to replace." };
   const isAtOnce = !Parallelism || Parallelism >= Desired;
   const pace = Desired === 1 ? "" : isAtOnce ? " at once" : `, ${Parallelism} at a time`;
   const order = Order === "start-first" ? "A new task starts before the old one stops." : "An old task stops before the new one starts.";
   const warning = isAtOnce && Order !== "start-first" ? "The service is unavailable until a new task runs." : undefined;
-  return { effect: `This replaces ${count(Desired, "task")}${pace}. ${order}`, warning };
+  // After an unfinished update, some tasks may already have the wanted spec.
+  const bound = Update && !Update.State.endsWith("completed") ? "up to " : "";
+  return { effect: `This replaces ${bound}${count(Desired, "task")}${pace}. ${order}`, warning };
 }
 
 export async function scale(row: ServiceRow): Promise<Action> {
