@@ -18,7 +18,8 @@ const UPDATE_SECONDS = 15;
 const SLOWDOWN_MAX = 3;
 const TAB_BYTES_PER_SECOND_MAX = 20_000;
 const TABS_CORES_MAX = 0.05;
-/** The heap includes compiled code, which grows for a while. */
+/** The heap includes compiled code, which grows for a while. So the first half of the updates warms the tabs up. */
+const UPDATES = 8;
 const HEAP_GROWTH_MAX = 1.1;
 
 const { small, large, rounds } = JSON.parse(process.argv[2]);
@@ -152,12 +153,13 @@ async function compareScreen(screen) {
   });
 }
 
-/** The tabs stay open for three updates, so that a leak adds up. The runs without tabs come before and after them. */
+/** The tabs stay open for all updates, so that a leak adds up. The runs without tabs come before and after them. */
 async function measureTabs() {
   const without = [await measureManager([]), await measureManager([])];
   const tabs = [];
   for (const path of TABS) tabs.push(await openTab(path));
-  const withTabs = [await measureManager(tabs), await measureManager(tabs), await measureManager(tabs)];
+  const withTabs = [];
+  while (withTabs.length < UPDATES) withTabs.push(await measureManager(tabs));
   await large.profile.close();
   without.push(await measureManager([]));
 
@@ -168,7 +170,7 @@ async function measureTabs() {
     target: `≤ ${kb(TAB_BYTES_PER_SECOND_MAX)}/s`,
     reached: median(busiest.rates) <= TAB_BYTES_PER_SECOND_MAX,
   });
-  const growth = ({ heaps }) => heaps.at(-1) / heaps[0];
+  const growth = ({ heaps }) => heaps.at(-1) / heaps[UPDATES / 2 - 1];
   const grown = largest(tabs, growth);
   report({
     label: "the heap that grows most, after each update",
