@@ -41,6 +41,7 @@ pub(crate) struct NodeTally {
     pub(crate) running: u64,
     pub(crate) reserved: Usage,
     pub(crate) has_failure: bool,
+    /// A task does not run, or awaits its turn in an update.
     pub(crate) is_changing: bool,
 }
 
@@ -76,7 +77,7 @@ impl Tally {
             let node = self.nodes.entry(node).or_default();
             let phase = Phase::of(task, state);
             node.running += u64::from(phase == Phase::Running);
-            node.is_changing |= phase != Phase::Running;
+            node.is_changing |= phase != Phase::Running || (is_updating(service) && task.spec != service.current.template);
             if is_on_node(task) && phase != Phase::Lost {
                 node.reserved = node.reserved + reserved.1;
             }

@@ -1,6 +1,7 @@
 <script lang="ts">
   import type { ServiceRow } from "../api/summaries";
   import Bar from "../components/Bar.svelte";
+  import { integer } from "../lib/format";
   import { pathTo } from "../lib/router.svelte";
 
   let { service }: { service: ServiceRow } = $props();
@@ -12,6 +13,6 @@
     <strong>{service.Name}</strong>
     <span class="muted">{service.Update?.State === "updating" ? "is updating" : "is rolling back"} to {service.Image}</span>
   </a>
-  <span class="nowrap">{done} of {service.Desired}</span>
+  <span class="nowrap">{integer(done)} of {integer(service.Desired)}</span>
 </div>
 <Bar value={done} total={service.Desired} />

@@ -86,3 +86,14 @@ fn a_drain_does_what_its_preview_says() {
     assert_eq!(columns(&world.get(tasks::slots, "service=db&sort=state&limit=1"), "Name"), columns(&preview, "Task")[..1]);
     assert_eq!(world.problem_text(""), format!("db runs 3 of 4 tasks | There is {}.", columns(&preview, "Detail")[0]));
 }
+
+#[test]
+fn a_node_is_unsettled_until_an_update_has_replaced_its_tasks() {
+    let mut world = World::with_nodes(3);
+    let spec = json!({"Mode": {"Global": {}}, "UpdateConfig": {"Parallelism": 1, "Delay": 60_000_000_000_u64}});
+    for (image, unsettled) in [("web:1", ""), ("web:2", "cc")] {
+        world.deploy("web", image, spec.clone());
+        world.run(20);
+        assert_eq!(world.get(map::build, "unsettled=1")["Letters"], unsettled);
+    }
+}
