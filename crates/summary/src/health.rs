@@ -4,7 +4,7 @@ use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date};
 use swarm_state::{IdMap, State, Task};
-use swarm_types::{NodeId, NodeState, SpecId, TaskState, Timestamp};
+use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskState, Timestamp};
 
 /// A task in a crash loop counts as running only after this time, so that its problem does not flicker.
 pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
@@ -110,7 +110,7 @@ impl Fault {
     pub(crate) fn find(state: &State, task: &Arc<Task>, ended: Option<&Arc<Task>>, now: Timestamp) -> Option<Self> {
         let (kind, task) = match task.status.state {
             // The end of a run in a loop keeps the fault until the successor exists.
-            TaskState::Complete if task.desired_state != TaskState::Running => return None,
+            TaskState::Complete if task.desired_state != TaskState::Running && !has_limited_restarts(state, task) => return None,
             _ if !is_desired(task) => (FaultKind::NotRestarted, task),
             TaskState::Failed | TaskState::Rejected => (FaultKind::Restarting, task),
             _ if is_blocked(state, task, now) => (FaultKind::Blocked, task),
@@ -120,6 +120,12 @@ impl Fault {
         };
         Some(Self { kind, task: Arc::clone(task) })
     }
+}
+
+/// Whether the task should restart even after the exit code 0, but may have used up its attempts.
+fn has_limited_restarts(state: &State, task: &Task) -> bool {
+    let policy = state.spec(task.spec).and_then(|spec| spec.template.restart_policy.as_ref()).filter(|_| task.job_iteration.is_none());
+    policy.is_some_and(|policy| policy.condition == RestartCondition::Any && policy.max_attempts > Some(0))
 }
 
 fn is_blocked(state: &State, task: &Task, now: Timestamp) -> bool {

@@ -94,7 +94,7 @@ impl Tally {
         for task in holders {
             let phase = Phase::of(task, state);
             let fault = Fault::find(state, task, ended.get(&slot_key(task)).copied(), now);
-            counts.completed += u64::from(phase == Phase::Complete && (service.job.is_some() || !is_desired(task)));
+            counts.completed += u64::from(phase == Phase::Complete && fault.is_none() && (service.job.is_some() || !is_desired(task)));
             if phase == Phase::Running {
                 counts.running += 1;
                 counts.steady += u64::from(fault.is_none() || task.running_since.is_none_or(|since| now.since(since) >= PROBATION_MIN));

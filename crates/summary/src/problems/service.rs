@@ -25,8 +25,9 @@ pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> 
     let mut problems = Vec::new();
     for service in inputs.view.services() {
         let tally = &inputs.tally.services[&service.id];
+        let mode = &service.current.spec.mode;
         let lacks_node =
-            service.current.spec.mode.global.is_some() && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
+            (mode.global.is_some() || mode.global_job.is_some()) && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
         if (tally.health >= Health::Complete && !lacks_node) || !is_match(service) {
             continue;
         }

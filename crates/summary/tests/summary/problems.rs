@@ -150,3 +150,16 @@ fn equal_findings_merge_and_only_an_admin_sees_them() {
     world.view.principal.rights.role = UserRole::Deployer;
     assert_eq!(world.problem_text(""), "");
 }
+
+#[test]
+fn a_clean_exit_without_attempts_left_and_a_global_job_without_a_node_are_problems() {
+    let mut world = World::with_nodes(1);
+    for condition in ["any", "on-failure"] {
+        let mut spec = replicas(1);
+        spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": condition, "MaxAttempts": 1});
+        world.deploy(condition, "exit", spec);
+    }
+    world.deploy("job", "exit", json!({"Mode": {"GlobalJob": {}}, "TaskTemplate": {"Placement": {"Constraints": ["node.hostname==n2"]}}}));
+    world.run(30);
+    assert_eq!(columns(&world.problems(""), "Title"), ["any runs 0 of 1 task", "job runs on no node"]);
+}
