@@ -1,5 +1,5 @@
 import { split } from "shlex";
-import { fetchSummary } from "../api/connection.svelte";
+import { can, fetchSummary } from "../api/connection.svelte";
 import { hasStatus, messageOf, request } from "../api/http";
 import type { Platform, ServiceSpec, UpdateConfig, Versioned } from "../api/objects";
 import type { ServiceRow } from "../api/summaries";
@@ -87,11 +87,12 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
     verb: "Update",
     fields: { image: { label: "Image", value: from } },
     preview: ({ image }) => ({
-      changes: image === from ? [] : [{ name: "Image", from, to: image }],
+      changes: [{ name: "Image", from, to: image, note: image === from ? "Tasks change only if the tag names another build by now." : "" }],
       ...describeRollout(row, service.Spec.UpdateConfig),
       command: command("service update --image", image, row.Name),
       async apply() {
         const { pin, warnings } = await resolveImage(image);
+        if (image === from && warnings.length) throw new Error(`The digest of ${image} is unknown, so the service keeps its build.`);
         return { Warnings: warnings.concat((await updateSpec("service", service, pin))?.Warnings ?? []) };
       },
     }),
@@ -161,7 +162,7 @@ export function createService(stack = ""): Action {
       replicas: { label: "Replicas", type: "number", value: "1" },
       route: { label: "HTTPS route", placeholder: "shop.example.com:8080", isOptional: true },
       port: { label: "Published port", placeholder: "8080:80", isOptional: true },
-      network: { label: "Network", isOptional: true },
+      network: { label: "Network", placeholder: can("cluster") ? "" : "needed without a grant", isOptional: true },
       args: { label: "Command", isOptional: true },
       env: { label: "Environment", type: "lines", placeholder: "NAME=VALUE", isOptional: true },
     },
