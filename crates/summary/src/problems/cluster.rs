@@ -53,7 +53,11 @@ fn check_status(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
     match status.state {
         NodeState::Down => {
             let finding = if node.api.spec.availability == Availability::Drain { Finding::warning } else { Finding::error };
-            Some(finding(DOWN, "the managers receive no heartbeat: the host is off or cut off, or its agent has stopped or left", ADVICE))
+            Some(finding(
+                DOWN,
+                "no heartbeat arrives: the host is off or cut off, its agent has stopped or left, or its dockerd does not respond",
+                ADVICE,
+            ))
         }
         NodeState::Unknown | NodeState::Disconnected => (inputs.now.since(node.state_since) > CONNECT_GRACE)
             .then(|| Finding::warning(DISCONNECTED, "the agent has no session with a manager", ADVICE)),
