@@ -23,6 +23,10 @@ start_one_node() {
 		fi
 		wait_for "a response from dockerd" 60 engine h1 version
 	fi
+	start_agent
+}
+
+start_agent() {
 	say "starting swarm-agent"
 	start_process agent "$bin/swarm-agent" --state-dir "$demo_dir/agent" --host "unix://$demo_dir/swarm.sock" --hostname h1 \
 		--docker-host "$(cat "$demo_dir/engine")" --manager-bin "$bin/swarm-manager"
@@ -30,9 +34,13 @@ start_one_node() {
 }
 
 remove_one_node() {
+	node_id=
+	[ ! -f "$demo_dir/node-id" ] || node_id=$(cat "$demo_dir/node-id")
+	# The agent is the network driver. Without it dockerd needs minutes to remove the containers.
+	if [ -n "$node_id" ] && engine_is_up && ! running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
+		{ start_agent && wait_for "a response from the manager" 30 swarm node ls; } || say "continuing without the agent"
+	fi
 	if running_pid "$demo_dir/agent.pid" "$demo_dir/agent" >/dev/null; then
-		node_id=$(curl --silent --unix-socket "$demo_dir/swarm.sock" http://localhost/info |
-			sed -n 's/.*"NodeID":"\([a-z0-9]*\)".*/\1/p')
 		if [ -n "$node_id" ]; then
 			services=$(swarm_on h1 service ls --quiet 2>/dev/null || true)
 			if [ -n "$services" ]; then
@@ -44,10 +52,6 @@ remove_one_node() {
 			fi
 			say "leaving the swarm"
 			swarm_on h1 leave --force >/dev/null || true
-			# Removes the containers that a broken demo left behind.
-			if engine_is_up; then
-				for id in $(demo_containers); do engine h1 rm --force "$id" >/dev/null; done
-			fi
 		fi
 		stop_process "$demo_dir/agent.pid" "$demo_dir/agent" swarm-agent
 	fi
@@ -59,6 +63,10 @@ remove_one_node() {
 		fi
 	done
 
+	# Removes the containers that a broken demo left behind.
+	if [ -n "$node_id" ] && engine_is_up; then
+		for id in $(demo_containers); do engine h1 rm --force "$id" >/dev/null; done
+	fi
 	remove_networks
 	if engine_is_up; then
 		# shellcheck disable=SC2086 # One argument for each image.

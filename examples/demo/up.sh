@@ -41,6 +41,7 @@ start_three_hosts() {
 form_cluster() {
 	if ! has_three_hosts; then
 		show h1 init --advertise-addr 127.0.0.1 --listen-addr 127.0.0.1:2377
+		swarm node ls --quiet >"$demo_dir/node-id"
 		return
 	fi
 	show h1 init --advertise-addr "$(address_of h1)"
