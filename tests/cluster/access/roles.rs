@@ -62,7 +62,8 @@ pub(super) fn foreign_stack_is_invisible(cluster: &Cluster) -> Result<()> {
     let user = User::create(cluster, "news", "--role admin --stack news")?;
     user.deploy("news", &yaml)?.ok()?;
     let lists = ["stack", "service", "network", "secret", "config"].map(|kind| format!("docker {kind} ls"));
-    let others = ["docker events --since 1h --until 0s", "swarm stack ls --all", "swarm user ls", "swarm audit"];
+    // `--until 0s` would exclude the events of the current second.
+    let others = ["docker events --since 1h --until $(date +%s.%N)", "swarm stack ls --all", "swarm user ls", "swarm audit"];
     for command in lists.iter().map(String::as_str).chain(others) {
         let printed = user.run(command)?.ok()?;
         let has_foreign_name = printed.split(|c: char| !c.is_alphanumeric()).any(|word| word == "chat");
