@@ -201,6 +201,7 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::Task(_)
         | Key::Spec(_)
         | Key::Certificate(_)
+        | Key::ServiceHistory(_)
         | Key::User(_)
         | Key::BrowserSession(_)
         | Key::StackPolicy(_)

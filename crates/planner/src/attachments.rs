@@ -165,6 +165,7 @@ fn spec_of(request: &ContainerAttachment, network: NetworkId, ids: &mut dyn IdSo
         id: SpecId::from_random(ids.random()),
         service_id: None,
         service_name: request.name.clone(),
+        payload_versions: Default::default(),
         service_labels: Default::default(),
         template,
         endpoint: None,

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{
     Endpoint, IdSource, JobStatus, NodeId, PortConfig, PortProtocol, PublishMode, RegistryAuth, ServiceId, ServiceSpec, SharedSpec, SpecId,
-    TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version,
+    TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version, deploy::PayloadVersions,
 };
 
 /// The status message of the tasks of a deleted node.
@@ -24,8 +24,18 @@ pub struct NoPreviousSpec {
 
 /// Creates a service and its template. Propose as `Actor::Operator`.
 pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> (ServiceId, Vec<Change>) {
+    new_service_with(spec, PayloadVersions::new(), now, ids)
+}
+
+/// Creates a service that gets these versions of its secrets and configs.
+pub fn new_service_with(
+    spec: ServiceSpec,
+    payload_versions: PayloadVersions,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> (ServiceId, Vec<Change>) {
     let id = ServiceId::from_random(ids.random());
-    let template = new_template(id, &spec, ids);
+    let template = new_template(id, &spec, &payload_versions, ids);
     let service = Service {
         id,
         version: Version::default(),
@@ -33,11 +43,12 @@ pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) ->
         created_at: now,
         updated_at: now,
         endpoint: endpoint_of(&spec),
-        current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None },
+        current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions },
         previous: None,
         update: None,
         rollout: None,
         updated_by: String::new(),
+        revision: Default::default(),
         job: None,
     };
     let service = Service { job: next_iteration(&service, now), ..service };
@@ -49,12 +60,25 @@ pub fn new_service(spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) ->
 /// The stored template is reused unless the task template, endpoint, name or labels change. Scaling and update settings therefore affect no
 /// task. A running update is abandoned, and the planner starts a new one if tasks are outdated.
 pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids: &mut dyn IdSource) -> Vec<Change> {
+    update_service_with(service, spec, service.current.payload_versions.clone(), now, ids)
+}
+
+/// Replaces the service's spec, and the versions of its secrets and configs.
+pub fn update_service_with(
+    service: &Service,
+    spec: ServiceSpec,
+    payload_versions: PayloadVersions,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Vec<Change> {
     let mut changes = Vec::new();
-    let known = std::iter::once(&service.current).chain(&service.previous).find(|stored| same_template(&stored.spec, &spec));
+    let known = std::iter::once(&service.current)
+        .chain(&service.previous)
+        .find(|stored| same_template(&stored.spec, &spec) && stored.payload_versions == payload_versions);
     let template = match known {
         Some(stored) => stored.template,
         None => {
-            let template = new_template(service.id, &spec, ids);
+            let template = new_template(service.id, &spec, &payload_versions, ids);
             let id = template.id;
             changes.push(Change::create(Object::Spec(Arc::new(template))));
             id
@@ -65,7 +89,8 @@ pub fn update_service(service: &Service, spec: ServiceSpec, now: Timestamp, ids:
     updated.updated_at = now;
     updated.endpoint = endpoint_after(&service.endpoint, &spec);
     let registry_auth = service.current.registry_auth.clone();
-    updated.previous = Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth }));
+    updated.previous =
+        Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth, payload_versions }));
     updated.update = None;
     updated.rollout = None;
     updated.job = next_iteration(&updated, now);
@@ -173,7 +198,7 @@ pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoin
     after
 }
 
-fn new_template(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) -> SharedSpec {
+fn new_template(service: ServiceId, spec: &ServiceSpec, payload_versions: &PayloadVersions, ids: &mut dyn IdSource) -> SharedSpec {
     SharedSpec {
         id: SpecId::from_random(ids.random()),
         service_id: Some(service),
@@ -181,6 +206,7 @@ fn new_template(service: ServiceId, spec: &ServiceSpec, ids: &mut dyn IdSource) 
         service_labels: spec.labels.clone(),
         template: spec.task_template.clone(),
         endpoint: spec.endpoint_spec.clone(),
+        payload_versions: payload_versions.clone(),
     }
 }
 

@@ -26,6 +26,7 @@ mod scheduler;
 // Changes and queries for the API and the dispatcher.
 mod attachments;
 mod commands;
+mod revisions;
 mod service_status;
 mod task_reports;
 
@@ -44,13 +45,15 @@ pub use allocator::addresses::{FreeAddresses, needs_ingress};
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 pub use commands::{
-    NODE_DELETED, NoPreviousSpec, new_service, remove_node, remove_service, rollback_service, set_registry_auth, update_service,
+    NODE_DELETED, NoPreviousSpec, new_service, new_service_with, remove_node, remove_service, rollback_service, set_registry_auth,
+    update_service, update_service_with,
 };
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::{insert_defaults, normalized};
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable};
+pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};

@@ -133,6 +133,7 @@ impl Planner {
                     Key::Secret(_)
                     | Key::Config(_)
                     | Key::Certificate(_)
+                    | Key::ServiceHistory(_)
                     | Key::User(_)
                     | Key::BrowserSession(_)
                     | Key::StackPolicy(_)

@@ -7,6 +7,7 @@ use crate::{
     },
     dirty_set::DirtySet,
     predicates::{is_on_node, is_unplaced},
+    revisions::record_revision,
     slots::{ServiceView, SlotKey},
     template::{Template, Templates},
 };
@@ -230,7 +231,9 @@ impl<'a> PlanningPass<'a> {
             if let Some(service) = self.services.get(&id).filter(|s| stored != Some(s)) {
                 // Until the start of an update is stored, only a check of all slots finds the outdated ones.
                 self.dirty_set.mark_all_slots(id);
-                changes.push(Change::update(Object::Service(Arc::clone(service))));
+                let mut service = Arc::clone(service);
+                record_revision(self.state, Arc::make_mut(&mut service), "", self.now);
+                changes.push(Change::update(Object::Service(service)));
             }
         }
         changes

@@ -106,6 +106,7 @@ mod tests {
             id: SpecId::from_random([n; 16]),
             service_id: None,
             service_name: "web".into(),
+            payload_versions: Default::default(),
             service_labels: BTreeMap::new(),
             template: TaskSpec::default(),
             endpoint: None,

@@ -152,7 +152,12 @@ impl State {
             Object::Certificate(certificate) => require_free_name(self.certificates.name_holder(certificate).map(Key::Certificate)),
             Object::User(user) => require_free_name(self.access.users.name_holder(user).map(Key::User)),
             Object::StackPolicy(policy) => require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy)),
-            Object::Cluster(_) | Object::Node(_) | Object::Spec(_) | Object::BrowserSession(_) | Object::AuditRecord(_) => Ok(()),
+            Object::Cluster(_)
+            | Object::Node(_)
+            | Object::Spec(_)
+            | Object::ServiceHistory(_)
+            | Object::BrowserSession(_)
+            | Object::AuditRecord(_) => Ok(()),
         }
     }
 
@@ -210,7 +215,7 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::BrowserSession(session) => Arc::make_mut(session).version = version,
         Object::User(user) => Arc::make_mut(user).api.version = version,
-        Object::Spec(_) | Object::AuditRecord(_) => {}
+        Object::Spec(_) | Object::ServiceHistory(_) | Object::AuditRecord(_) => {}
     }
     object
 }

@@ -1,6 +1,6 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, Task, User};
+use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, ServiceHistory, Task, User};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
@@ -43,6 +43,8 @@ pub enum Object {
     Cluster(Arc<Cluster>),
     Node(Arc<Node>),
     Service(Arc<Service>),
+    /// Appears only in snapshots. Applying derives it from the changes of its service.
+    ServiceHistory(Arc<ServiceHistory>),
     Task(Arc<Task>),
     /// A task template. Templates are immutable and always have version zero.
     Spec(Arc<SharedSpec>),
@@ -63,6 +65,7 @@ pub enum Key {
     Cluster,
     Node(NodeId),
     Service(ServiceId),
+    ServiceHistory(ServiceId),
     Task(TaskId),
     Spec(SpecId),
     Network(NetworkId),
@@ -134,6 +137,7 @@ impl Object {
             Self::Cluster(_) => Key::Cluster,
             Self::Node(n) => Key::Node(n.api.id),
             Self::Service(s) => Key::Service(s.id),
+            Self::ServiceHistory(h) => Key::ServiceHistory(h.service),
             Self::Task(t) => Key::Task(t.id),
             Self::Spec(s) => Key::Spec(s.id),
             Self::Network(n) => Key::Network(n.id),
@@ -154,7 +158,7 @@ impl Object {
             Self::Node(n) => n.api.version,
             Self::Service(s) => s.version,
             Self::Task(t) => t.version,
-            Self::Spec(_) | Self::AuditRecord(_) => Version::default(),
+            Self::Spec(_) | Self::ServiceHistory(_) | Self::AuditRecord(_) => Version::default(),
             Self::Network(n) => n.version,
             Self::Secret(s) => s.version,
             Self::Config(c) => c.version,
@@ -199,7 +203,7 @@ impl Key {
         match self {
             Self::Cluster => Table::Cluster,
             Self::Node(_) => Table::Nodes,
-            Self::Service(_) => Table::Services,
+            Self::Service(_) | Self::ServiceHistory(_) => Table::Services,
             Self::Task(_) => Table::Tasks,
             Self::Spec(_) => Table::Specs,
             Self::Network(_) => Table::Networks,

@@ -189,11 +189,13 @@ impl Node {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredSpec {
     pub spec: Arc<ServiceSpec>,
-    /// Changes only with the task template, the endpoint, or the service's name or labels.
+    /// Changes only with the task template, the endpoint, the versions of secrets and configs, or the service's name or labels.
     pub template: SpecId,
     /// The credentials for the image pull. Nodes receive them with their tasks. The API never returns them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_auth: Option<Arc<swarm_types::RegistryAuth>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub payload_versions: swarm_types::deploy::PayloadVersions,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -224,6 +226,8 @@ pub struct Service {
     /// The client that last changed the spec. Empty if the audit log was off.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub updated_by: String,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub revision: crate::RevisionOrigin,
 }
 
 impl Service {

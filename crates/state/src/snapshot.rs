@@ -57,6 +57,7 @@ impl State {
             networks,
             nodes,
             services,
+            service_histories,
             tasks,
             managers: _,
             ports: _,
@@ -77,6 +78,7 @@ impl State {
             Section::new(networks.len(), networks.values(), Object::Network),
             Section::new(nodes.len(), nodes.values(), Object::Node),
             Section::new(services.len(), services.values(), Object::Service),
+            Section::new(service_histories.len(), service_histories.values(), Object::ServiceHistory),
             Section::new(tasks.len(), tasks.values(), Object::Task),
         ];
         out.write_all(&[FORMAT])?;

@@ -23,6 +23,7 @@ pub struct State {
     /// The nodes that have a manager address.
     pub(crate) managers: OrdSet<NodeId>,
     pub(crate) services: NamedTable<Service>,
+    pub(crate) service_histories: OrdMap<ServiceId, Arc<crate::ServiceHistory>>,
     pub(crate) tasks: TaskTable,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
     pub(crate) secrets: PayloadTable<SecretId>,
@@ -288,6 +289,7 @@ impl State {
             Key::Cluster => self.cluster.clone().map(Object::Cluster),
             Key::Node(id) => self.nodes.get(&id).cloned().map(Object::Node),
             Key::Service(id) => self.services.get(&id).cloned().map(Object::Service),
+            Key::ServiceHistory(id) => self.service_histories.get(&id).cloned().map(Object::ServiceHistory),
             Key::Task(id) => self.tasks.get(&id).cloned().map(Object::Task),
             Key::Spec(id) => self.specs.get(&id).cloned().map(Object::Spec),
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
@@ -336,11 +338,13 @@ impl State {
                 self.access.audit_log.append(new);
                 None
             }
+            Object::ServiceHistory(new) => self.service_histories.insert(new.service, new).map(Object::ServiceHistory),
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
+                    self.archive_revision(old, &new);
                 }
                 if old.as_ref().is_none_or(|old| old.endpoint != new.endpoint) {
                     if let Some(old) = &old {
@@ -387,10 +391,12 @@ impl State {
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
             Key::AuditRecord => None,
+            Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
                 self.use_service_specs(&old, -1);
                 self.release_endpoint(&old);
+                self.service_histories.remove(&id);
                 Some(Object::Service(old))
             }
             Key::Task(id) => {

@@ -22,6 +22,7 @@ pub mod time;
 
 pub mod access;
 pub mod capabilities;
+pub mod deploy;
 pub mod limits;
 mod objects;
 pub mod registry_auth;

@@ -75,24 +75,35 @@ pub(super) fn is_on(cluster: &Cluster, is_local: bool) -> bool {
     spec.audit.unwrap_or(spec.api.is_some() || !is_local)
 }
 
-/// Adds the record of a write to its changes, and names the client in a changed service. An empty `detail` is derived from the change.
+/// Names a client in a history: a user by its name, and a client of a socket as its listener does.
+pub(super) fn author_name(state: &State, subject: Subject, caller: &Caller) -> String {
+    let record = new_record(state, subject, caller, "");
+    if subject == Subject::Local { record.address } else { record.user }
+}
+
+/// Adds the record of a write to its changes, and starts the revisions of its services. An empty `detail` is derived from the change.
 pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
     let state = &view.state;
     let is_local = request.subject == Subject::Local;
+    for change in changes.iter_mut() {
+        if let Change::Put { object: Object::Service(service), .. } = change {
+            let service = Arc::make_mut(service);
+            let author = author_name(state, request.subject, &request.caller);
+            swarm_planner::record_revision(state, service, &author, crate::now());
+            service.updated_by = if state.cluster().is_some_and(|cluster| is_on(cluster, is_local)) { author } else { String::new() };
+        }
+    }
     // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
     let rank = |change: &&mut Change| match change.key() {
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
-        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::BrowserSession(_) | Key::AuditRecord => 2,
+        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) | Key::AuditRecord => 2,
     };
     let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
     let Some(change) = changes.iter_mut().min_by_key(rank).filter(|_| !has_record) else { return };
     let turns_on = matches!(change, Change::Put { object: Object::Cluster(cluster), .. } if is_on(cluster, is_local));
     let is_recorded = turns_on || state.cluster().is_some_and(|cluster| is_on(cluster, is_local));
     let record = is_recorded.then(|| new_record(state, request.subject, &request.caller, request.action));
-    if let Change::Put { object: Object::Service(service), .. } = change {
-        Arc::make_mut(service).updated_by = record.iter().map(|record| if is_local { &*record.address } else { &*record.user }).collect();
-    }
     let Some(record) = record else { return };
     let old = state.get(change.key());
     let new = if let Change::Put { object, .. } = &*change { Some(object) } else { None };
@@ -130,6 +141,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::Task(_)
         | Object::Spec(_)
         | Object::Certificate(_)
+        | Object::ServiceHistory(_)
         | Object::BrowserSession(_)
         | Object::AuditRecord(_) => "",
     };

@@ -62,6 +62,7 @@ fn template_of(placement: &ContainerPlacement) -> Template {
         id: SpecId::from_random([0; 16]),
         service_id: None,
         service_name: String::new(),
+        payload_versions: Default::default(),
         service_labels: swarm_types::Labels::new(),
         template: TaskSpec { placement: Some(Placement { constraints, platforms, ..Placement::default() }), ..TaskSpec::default() },
         endpoint: None,

@@ -86,7 +86,7 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             Object::Certificate(Arc::new(Certificate { version, ..certificate }))
         }
         Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
-        Key::AuditRecord | Key::User(_) | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
+        Key::AuditRecord | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {
             let mut cluster = cluster();
             cluster.api.version = version;

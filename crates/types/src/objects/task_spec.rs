@@ -148,4 +148,6 @@ pub struct SharedSpec {
     pub template: TaskSpec,
     /// An agent needs the host-mode ports of this spec.
     pub endpoint: Option<EndpointSpec>,
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub payload_versions: crate::deploy::PayloadVersions,
 }

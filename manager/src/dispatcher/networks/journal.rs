@@ -110,7 +110,13 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                 }
             }
             // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
-            Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::User(_) | Key::BrowserSession(_) | Key::AuditRecord => {}
+            Key::Secret(_)
+            | Key::Config(_)
+            | Key::Certificate(_)
+            | Key::ServiceHistory(_)
+            | Key::User(_)
+            | Key::BrowserSession(_)
+            | Key::AuditRecord => {}
             Key::Service(_) | Key::Spec(_) | Key::StackPolicy(_) => {}
         }
     }

@@ -1,0 +1,109 @@
+//! Decides whether a change of a service is a revision, and how a revision ended.
+
+use crate::{
+    defaults::{insert_defaults, normalized},
+    predicates::{ended_by_itself, is_desired},
+    service_status::{job_size, service_status},
+    spec_diff::is_up_to_date,
+};
+use std::collections::BTreeSet;
+use swarm_state::{RevisionOrigin, Service, ServiceRevision, State, StoredSpec};
+use swarm_types::{
+    EndpointMode, PublishMode, ServiceSpec, TaskState, Timestamp, UpdateState,
+    deploy::{Outcome, diff_fields},
+};
+
+/// Starts a revision if `service` is new, or differs from the stored service in more than its count. Every writer of a spec calls this.
+pub fn record_revision(state: &State, service: &mut Service, author: &str, now: Timestamp) {
+    let origin = RevisionOrigin { created_at: now, created_by: author.to_owned(), ..RevisionOrigin::default() };
+    let Some(old) = state.service(service.id) else {
+        service.revision = RevisionOrigin { description: "created".to_owned(), ..origin };
+        return;
+    };
+    if is_same_revision(&old.current, &service.current) {
+        return;
+    }
+    let is_rollback = service.update.as_ref().is_some_and(|update| {
+        matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+    });
+    let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
+    let description = match restored {
+        Some(former) => format!("rollback to {}", former.api.number),
+        None => describe_change(&old.current, &service.current),
+    };
+    let replaced_outcome = match current_outcome(state, old) {
+        Outcome::Succeeded => Outcome::Succeeded,
+        _ if is_rollback => Outcome::RolledBack,
+        Outcome::Failed => Outcome::Failed,
+        _ => Outcome::Superseded,
+    };
+    service.revision = RevisionOrigin { index: old.revision.index + 1, description, replaced_outcome, ..origin };
+}
+
+/// Returns the current revision and the former ones, newest first.
+#[must_use]
+pub fn service_revisions(state: &State, service: &Service) -> Vec<ServiceRevision> {
+    let current = service.current_revision(current_outcome(state, service));
+    std::iter::once(current).chain(state.former_revisions(service.id).iter().rev().cloned()).collect()
+}
+
+/// Whether two specs differ at most in the count, and in how a client writes the same settings.
+#[must_use]
+pub fn is_same_revision(one: &StoredSpec, other: &StoredSpec) -> bool {
+    one.payload_versions == other.payload_versions && (one.spec == other.spec || without_count(&one.spec) == without_count(&other.spec))
+}
+
+/// Returns a form that is equal for specs with the same meaning.
+#[must_use]
+pub fn canonical_spec(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = ServiceSpec { task_template: normalized(&spec.task_template), ..insert_defaults(spec) };
+    let endpoint = spec.endpoint_spec.get_or_insert_default();
+    endpoint.mode.get_or_insert(EndpointMode::Vip);
+    endpoint.ports.sort_by_key(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode == PublishMode::Host));
+    spec
+}
+
+fn without_count(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = canonical_spec(spec);
+    spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = None);
+    spec
+}
+
+/// Names the changed fields. It shows no value, because every viewer reads the history.
+fn describe_change(old: &StoredSpec, new: &StoredSpec) -> String {
+    let changes = diff_fields(&without_count(&old.spec), &without_count(&new.spec));
+    let paths = changes.iter().map(|change| change.path.as_str()).filter(|path| *path != "Labels.com.docker.stack.image");
+    let mut fields: BTreeSet<_> =
+        paths.filter_map(|path| path.split('.').find(|key| !["TaskTemplate", "ContainerSpec"].contains(key))).collect();
+    if old.payload_versions != new.payload_versions {
+        fields.insert("the version of a secret or config");
+    }
+    format!("changed {}", if fields.is_empty() { "Labels".to_owned() } else { Vec::from_iter(fields).join(", ") })
+}
+
+/// A new service, a job and a change that replaces no task have no update status, so their tasks decide.
+fn current_outcome(state: &State, service: &Service) -> Outcome {
+    match service.update.as_ref().map(|update| update.state) {
+        Some(UpdateState::Updating | UpdateState::RollbackStarted) => return Outcome::Deploying,
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Outcome::Failed,
+        Some(UpdateState::Completed | UpdateState::RollbackCompleted) => return Outcome::Succeeded,
+        None => {}
+    }
+    let status = service_status(state, service);
+    let tasks = || state.tasks_of_service(service.id);
+    let has_succeeded = match (&service.current.spec.mode.replicated_job, service.job) {
+        (Some(job), _) => status.completed_tasks >= job_size(job).1,
+        (None, Some(_)) => status.completed_tasks > 0 && status.desired_tasks == 0,
+        (None, None) => {
+            status.desired_tasks == 0
+                || tasks().any(|task| task.status.state == TaskState::Running && is_desired(task) && is_up_to_date(state, task))
+        }
+    };
+    if has_succeeded {
+        Outcome::Succeeded
+    } else if tasks().any(|task| ended_by_itself(task) && task.status.state != TaskState::Complete && is_up_to_date(state, task)) {
+        Outcome::Failed
+    } else {
+        Outcome::Deploying
+    }
+}

@@ -1,0 +1,71 @@
+//! Keeps the last revisions of each service.
+//!
+//! A writer only raises the number of [`Service::revision`]. Applying then moves the replaced spec into the history, so the log carries no
+//! copy of it and the history cannot fall behind its service.
+
+use crate::{Service, State, StoredSpec};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use swarm_types::{
+    ServiceId, Timestamp,
+    deploy::{Outcome, Revision},
+};
+
+/// The oldest revision beyond this number is dropped, unless it is the only one that succeeded.
+const FORMER_REVISIONS_MAX: usize = 10;
+
+/// The origin of a service's current spec.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct RevisionOrigin {
+    /// Counts from zero.
+    pub index: u64,
+    pub created_at: Timestamp,
+    pub created_by: String,
+    pub description: String,
+    /// How the revision before this one ended.
+    pub replaced_outcome: Outcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceRevision {
+    pub api: Revision,
+    /// The template of this spec may no longer be stored.
+    pub stored: StoredSpec,
+}
+
+/// The former revisions of a service, oldest first.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceHistory {
+    pub service: ServiceId,
+    pub revisions: Vec<ServiceRevision>,
+}
+
+impl Service {
+    #[must_use]
+    pub fn current_revision(&self, outcome: Outcome) -> ServiceRevision {
+        let RevisionOrigin { index, created_at, created_by, description, .. } = self.revision.clone();
+        let created_at = if created_at.is_zero() { self.created_at } else { created_at };
+        ServiceRevision { api: Revision { number: index + 1, created_at, created_by, outcome, description }, stored: self.current.clone() }
+    }
+}
+
+impl State {
+    /// Returns the revisions of a service before its current one, oldest first.
+    #[must_use]
+    pub fn former_revisions(&self, id: ServiceId) -> &[ServiceRevision] {
+        self.service_histories.get(&id).map_or(&[], |history| &history.revisions)
+    }
+
+    pub(crate) fn archive_revision(&mut self, old: &Service, new: &Service) {
+        if new.revision.index <= old.revision.index {
+            return;
+        }
+        let mut revisions = self.former_revisions(old.id).to_vec();
+        revisions.push(old.current_revision(new.revision.replaced_outcome));
+        if revisions.len() > FORMER_REVISIONS_MAX {
+            let last_success = revisions.iter().rposition(|revision| revision.api.outcome == Outcome::Succeeded);
+            revisions.remove(usize::from(last_success == Some(0)));
+        }
+        self.service_histories.insert(old.id, Arc::new(ServiceHistory { service: old.id, revisions }));
+    }
+}

@@ -1,0 +1,11 @@
+//! Defines the requests and responses of deployments: stacks, plans, revisions, canaries, and the versions of secrets and configs.
+
+mod diff;
+mod plan;
+mod request;
+mod status;
+
+pub use diff::*;
+pub use plan::*;
+pub use request::*;
+pub use status::*;

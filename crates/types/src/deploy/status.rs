@@ -1,0 +1,134 @@
+//! Defines the progress and the history of deployments.
+
+use super::ObjectChange;
+use crate::{ServiceId, TaskId, Timestamp, text_enum::text_enum};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The version of each secret and config by its id. Version 1 has no entry.
+pub type PayloadVersions = BTreeMap<String, u64>;
+
+/// The response to an accepted deployment or rollback of a stack.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct DeployStarted {
+    /// The [`Deployment::number`].
+    pub number: u64,
+    pub changes: Vec<ObjectChange>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Deployment {
+    /// Counts the deployments of the stack, including those that made no revision.
+    pub number: u64,
+    pub revision: u64,
+    pub outcome: Outcome,
+    /// Explains a failure, or what the whole deployment waits for.
+    pub message: String,
+    pub services: Vec<ServiceProgress>,
+}
+
+text_enum! {
+    /// How the deployment of a revision ended. `superseded` means that a newer one began before the end.
+    #[derive(Default)]
+    Outcome as "Outcome" {
+        #[default] Deploying = "deploying",
+        RollingBack = "rolling back",
+        Succeeded = "succeeded",
+        Failed = "failed",
+        RolledBack = "rolled back",
+        Superseded = "superseded",
+    }
+}
+
+impl Outcome {
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Deploying | Self::RollingBack)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceProgress {
+    pub name: String,
+    #[serde(rename = "ID")]
+    pub id: Option<ServiceId>,
+    pub phase: ServicePhase,
+    /// The running tasks of the new spec, or the completed tasks of a job.
+    pub ready: u64,
+    pub desired: u64,
+    /// Says what the service waits for, or why it failed.
+    pub message: String,
+    /// The task whose log explains the failure.
+    pub failed_task: Option<TaskId>,
+}
+
+text_enum! {
+    /// `skipped` means that the deployment ended before the turn of the service.
+    #[derive(Default)]
+    ServicePhase as "ServicePhase" {
+        #[default] Waiting = "waiting",
+        Updating = "updating",
+        Canary = "canary",
+        Done = "done",
+        Unchanged = "unchanged",
+        Failed = "failed",
+        RolledBack = "rolled back",
+        Skipped = "skipped",
+    }
+}
+
+/// An entry in the history of a stack or a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Revision {
+    /// Counts from 1.
+    pub number: u64,
+    pub created_at: Timestamp,
+    /// The client, as the audit log names it. Empty if the managers made the revision.
+    pub created_by: String,
+    pub outcome: Outcome,
+    /// Summarizes the change, such as "rollback to 3".
+    pub description: String,
+}
+
+/// A canary that waits for its promotion.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CanaryStatus {
+    pub stable: CanaryGroup,
+    pub canary: CanaryGroup,
+    /// The share of the proxy's requests that the canary tasks get. `None` without a route.
+    pub share_percent: Option<u8>,
+    /// The earliest time of an automatic promotion.
+    pub promotes_at: Option<Timestamp>,
+    /// Says what the canary waits for.
+    pub message: String,
+}
+
+/// The old or the new tasks of a service with a canary.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CanaryGroup {
+    pub image: String,
+    pub running: u64,
+    pub desired: u64,
+    /// The requests that the proxies have reported during the canary.
+    pub requests: u64,
+    pub failed_requests: u64,
+}
+
+/// The versions of a secret or config that services run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PayloadUsage {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The version that a new service gets.
+    pub current: u64,
+    /// The versions by the name of a service, in ascending order. A service has several during an update.
+    pub services: BTreeMap<String, Vec<u64>>,
+}
