@@ -2,6 +2,7 @@
 
 mod access;
 mod compatibility;
+mod deployments;
 mod faults;
 mod membership;
 mod networks;
@@ -17,6 +18,7 @@ fn main() -> ExitCode {
     // The longest scenarios come first, so that none of them runs alone at the end.
     let scenarios = [
         compatibility::conformance::scenarios,
+        deployments::scenarios,
         proxy::scenarios,
         access::scenarios,
         web::scenarios,

@@ -1,0 +1,104 @@
+//! Deployments on three managers with the proxy on. Each check has its own stack, and removes it.
+
+mod order;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use swarm_testkit::{Cluster, Output, docker_client, run, run_with_timeout};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::services::{swarm_stdout, words};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
+
+const CHECKS: &[Check<Cluster>] = &[("a stack serves its route after an election", order::route_survives_an_election)];
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("deployments", CheckOrder::Independent, set_up, CHECKS)]
+}
+
+fn set_up() -> Result<Cluster> {
+    let cluster = Cluster::formed(3, 0)?;
+    swarm_stdout(&cluster, "update --proxy=on")?;
+    let root = cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;
+    fs::write(root_file(&cluster), root)?;
+    Ok(cluster)
+}
+
+fn root_file(cluster: &Cluster) -> PathBuf {
+    cluster.testbed().dir().join("routes-ca.pem")
+}
+
+/// Requests `https://ADDRESS` from the proxy of a node, and returns the body. An error status is an error.
+fn get(cluster: &Cluster, node: u8, address: &str) -> Result<String> {
+    let mut command = cluster.testbed().outside_command("curl");
+    command.args(["--silent", "--show-error", "--fail", "--max-time", "60", "--cacert"]).arg(root_file(cluster));
+    command.args(["--connect-to", &format!("::{}:", cluster.host(node).ip()), &format!("https://{address}")]);
+    run(command)?.ok()
+}
+
+/// Kills the manager that leads, and waits until all three managers serve requests again.
+fn kill_leader(cluster: &Cluster) -> Result<()> {
+    let (leader, _) = crate::faults::failover::leader(cluster)?;
+    cluster.agent(leader).manager().context("the leader has no process")?.kill()?;
+    for node in 1..=3 {
+        cluster.until("a manager with a leader", LONG_TIMEOUT, || cluster.swarm(node, &["node", "ls"])?.ok())?;
+    }
+    cluster.wait_ready(3, 0)
+}
+
+/// A stack and the folder of its files. Its commands run in that folder on the first host. Dropping it removes the stack.
+struct TestStack<'a> {
+    cluster: &'a Cluster,
+    name: &'a str,
+    dir: PathBuf,
+}
+
+impl<'a> TestStack<'a> {
+    fn new(cluster: &'a Cluster, name: &'a str) -> Result<Self> {
+        let dir = cluster.testbed().dir().join(format!("stack-{name}"));
+        fs::create_dir(&dir)?;
+        Ok(Self { cluster, name, dir })
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<()> {
+        fs::write(self.dir.join(file), text).with_context(|| format!("could not write {file}"))
+    }
+
+    /// Writes `stack.yml`, and deploys it with `swarm`.
+    fn deploy(&self, text: &str, flags: &str) -> Result<Output> {
+        self.write("stack.yml", text)?;
+        self.swarm(&format!("stack deploy --resolve-image never {flags} -c stack.yml {}", self.name))
+    }
+
+    fn swarm(&self, line: &str) -> Result<Output> {
+        run_with_timeout(self.command(&format!("swarm {line}")), LONG_TIMEOUT, None)
+    }
+
+    fn docker(&self, line: &str) -> Result<Output> {
+        let client = [28, 20].into_iter().find_map(docker_client).context("no docker client: run scripts/setup.sh")?;
+        run_with_timeout(self.command(&format!("'{}' {line}", client.path.display())), LONG_TIMEOUT, None)
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = self.cluster.host(1).command("env");
+        command.env("DOCKER_HOST", self.cluster.agent(1).url()).arg("--chdir").arg(&self.dir).args(words(line));
+        command
+    }
+}
+
+impl Drop for TestStack<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.swarm(&format!("stack rm {}", self.name)).and_then(Output::ok) {
+            println!("could not remove stack {}: {error}", self.name);
+        }
+    }
+}
+
+/// Checks the exit code of a command, and that its outputs contain all `texts`.
+fn expect_exit(output: &Output, code: i32, texts: &[&str]) -> Result<()> {
+    let has_texts = texts.iter().all(|text| output.stdout.contains(text) || output.stderr.contains(text));
+    ensure!(output.code() == Some(code) && has_texts, "should have exited with {code} and printed {texts:?}: {output}");
+    Ok(())
+}
