@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use swarm_compose::Stack;
 use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation};
 use swarm_types::validate::ImageReference;
-use swarm_types::{NetworkCreate, PayloadSpec, ServiceSpec};
+use swarm_types::{PayloadSpec, ServiceSpec};
 
 const CONCURRENT_QUERIES_MAX: usize = 8;
 
@@ -21,7 +21,7 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     // The manager would refuse to ask a registry without a grant.
     let is_refused =
         |spec: &ServiceSpec| violations.iter().any(|found| found.field == "Image" && found.object == format!("service {}", spec.name));
-    let mut specs: Vec<_> = stack.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
+    let mut specs: Vec<_> = stack.spec.services.iter().map(|service| &service.spec).filter(|spec| !is_refused(spec)).collect();
     let mut seen = BTreeSet::new();
     specs.retain(|spec| seen.insert(spec.task_template.container_spec.as_ref().map(|container| container.image.clone())));
     let images = stream::iter(specs).map(|spec| check_image(spec, name, &grants, cli));
@@ -51,10 +51,10 @@ fn check_path(name: &str) -> String {
 fn to_request(stack: &Stack) -> StackCheck {
     let without_data = |spec: &PayloadSpec| PayloadSpec { data: Default::default(), ..spec.clone() };
     StackCheck {
-        services: stack.services.iter().map(|service| service.spec.clone()).collect(),
-        networks: stack.networks.iter().map(|network| NetworkCreate { name: network.name.clone(), ..network.create.clone() }).collect(),
-        secrets: stack.secrets.iter().map(without_data).collect(),
-        configs: stack.configs.iter().map(without_data).collect(),
+        services: stack.spec.services.iter().map(|service| service.spec.clone()).collect(),
+        networks: stack.spec.networks.clone(),
+        secrets: stack.spec.secrets.iter().map(without_data).collect(),
+        configs: stack.spec.configs.iter().map(without_data).collect(),
     }
 }
 

@@ -9,7 +9,8 @@ use crate::service::{create::CreateResponse, credentials, payloads::ids_by_name,
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use swarm_compose::{IMAGE_LABEL, Stack, StackNetwork, StackService};
+use swarm_compose::{IMAGE_LABEL, Stack};
+use swarm_types::deploy::StackServiceSpec;
 use swarm_types::validate::PREDEFINED_NETWORKS;
 use swarm_types::{
     LocalNodeState, NetworkCreate, NetworkCreated, PayloadSpec, RegistryAuth, SCOPE_SWARM, Service, ServiceSpec, TaskSpec, Version,
@@ -57,15 +58,15 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
         prune(&stack, &deployed, cli).await?;
     }
     check_external(&stack.external_networks, cli).await?;
-    create_networks(&stack.networks, name, cli).await?;
-    for (kind, specs) in [("secret", &stack.secrets), ("config", &stack.configs)] {
+    create_networks(&stack.spec.networks, name, cli).await?;
+    for (kind, specs) in [("secret", &stack.spec.secrets), ("config", &stack.spec.configs)] {
         for spec in specs {
             store_payload(kind, spec, cli).await?;
         }
     }
-    let mut ids = Vec::with_capacity(stack.services.len());
+    let mut ids = Vec::with_capacity(stack.spec.services.len());
     let payloads = PayloadIds::read(&stack, cli).await?;
-    for service in stack.services {
+    for service in stack.spec.services {
         ids.push(store_service(service, &deployed, &payloads, args, cli).await?);
     }
     if args.detach.unwrap_or(true) {
@@ -83,7 +84,7 @@ async fn deployed_services(name: &str, cli: &Cli) -> CliResult<BTreeMap<String, 
 /// Removes services that the compose files no longer define.
 async fn prune(stack: &Stack, deployed: &BTreeMap<String, Service>, cli: &Cli) -> CliResult {
     let mut failures = Vec::new();
-    for (name, service) in deployed.iter().filter(|(name, _)| stack.services.iter().all(|desired| desired.spec.name != **name)) {
+    for (name, service) in deployed.iter().filter(|(name, _)| stack.spec.services.iter().all(|desired| desired.spec.name != **name)) {
         print_line(&format!("Removing service {name}"))?;
         if let Err(failure) = cli.api.delete(&format!("/services/{}", service.id)).await {
             failures.push(failure);
@@ -116,20 +117,20 @@ async fn check_external(names: &[String], cli: &Cli) -> CliResult {
     Ok(())
 }
 
-async fn create_networks(networks: &[StackNetwork], stack: &str, cli: &Cli) -> CliResult {
+async fn create_networks(networks: &[NetworkCreate], stack: &str, cli: &Cli) -> CliResult {
     if networks.is_empty() {
         return Ok(());
     }
     let deployed: Vec<NetworkCreate> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/networks", &[])).await?;
     for network in networks {
         if let Some(existing) = deployed.iter().find(|other| other.name == network.name) {
-            if !has_settings(existing, &network.create) {
+            if !has_settings(existing, network) {
                 warn(&format!("Ignoring the changed settings of network {}: remove the stack to create it again", network.name));
             }
             continue;
         }
         print_line(&format!("Creating network {}", network.name))?;
-        let mut create = network.create.clone();
+        let mut create = network.clone();
         create.name.clone_from(&network.name);
         let created: CliResult<NetworkCreated> = cli.api.post("/networks/create", &create).await;
         let created = created.map_err(|failure| failure.context(&format!("failed to create network {}", network.name)))?;
@@ -188,14 +189,14 @@ struct PayloadIds {
 
 impl PayloadIds {
     async fn read(stack: &Stack, cli: &Cli) -> CliResult<Self> {
-        let containers = || stack.services.iter().filter_map(|service| service.spec.task_template.container_spec.as_ref());
+        let containers = || stack.spec.services.iter().filter_map(|service| service.spec.task_template.container_spec.as_ref());
         let secrets = containers().flat_map(|container| &container.secrets).map(|secret| secret.secret_name.as_str());
         let configs = containers().flat_map(|container| &container.configs).map(|config| config.config_name.as_str());
         Ok(Self { secrets: ids_by_name("secret", secrets, cli).await?, configs: ids_by_name("config", configs, cli).await? })
     }
 
-    fn fill_in(&self, service: &mut StackService) -> CliResult {
-        let key = service.key.clone();
+    fn fill_in(&self, service: &mut StackServiceSpec) -> CliResult {
+        let key = service.spec.name.clone();
         let Some(container) = service.spec.task_template.container_spec.as_mut() else { return Ok(()) };
         let missing = |kind: &str, name: &str| CliError::new(format!("service {key}: {kind} not found: {name}"));
         for secret in &mut container.secrets {
@@ -216,14 +217,14 @@ impl PayloadIds {
 
 /// Creates or updates a service and returns its id.
 async fn store_service(
-    mut service: StackService,
+    mut service: StackServiceSpec,
     deployed: &BTreeMap<String, Service>,
     payloads: &PayloadIds,
     args: &DeployArgs,
     cli: &Cli,
 ) -> CliResult<String> {
     payloads.fill_in(&mut service)?;
-    let StackService { spec, .. } = &mut service;
+    let StackServiceSpec { spec, .. } = &mut service;
     let name = spec.name.clone();
     let resolve = args.resolve_image;
     let image = spec.task_template.container_spec.as_ref().filter(|_| args.with_registry_auth.unwrap_or_default());

@@ -5,7 +5,7 @@
 //! provides all access to files and environment variables.
 //!
 //! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
-//! ignores is therefore ignored here too, even if services support it.
+//! ignores is therefore ignored here too, even if services support it. `depends_on` is the exception: it changes only the order.
 
 mod decode;
 pub mod env_file;
@@ -30,5 +30,5 @@ pub use interpolate::Lookup;
 pub use load::{Source, load};
 pub use options::{LoadOptions, ReadFile};
 pub use project::{Project, clean_path};
-pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, StackNetwork, StackService};
+pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, Stack};
 pub use words::split_words;

@@ -56,7 +56,9 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
     }
     change(path, map, "extra_hosts", extra_hosts)?;
     change(path, map, "env_file", env_files)?;
-    change(path, map, "networks", networks)?;
+    for key in ["networks", "depends_on"] {
+        change(path, map, key, settings_by_name)?;
+    }
     change(path, map, "ports", |node| {
         expand_items(node, |node| if has_variable(node) { Ok(vec![node.value.clone()]) } else { port::to_long_syntax(node) })
     })?;
@@ -138,8 +140,8 @@ fn env_files(node: &Node<'_>) -> Result<Value> {
     }
 }
 
-/// Returns a map from network to settings.
-fn networks(node: &Node<'_>) -> Result<Value> {
+/// A name in a list has no settings.
+fn settings_by_name(node: &Node<'_>) -> Result<Value> {
     if let Value::Sequence(_) = node.value {
         return Ok(Value::Mapping(node.texts()?.into_iter().map(|name| (name.into(), Value::Null)).collect()));
     }

@@ -60,6 +60,9 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
     if let Some(Value::Mapping(labels)) = service.get_mut("labels") {
         labels.values_mut().filter(|label| label.is_null()).for_each(|label| *label = "".into());
     }
+    if let Some(dependencies) = service.get_mut("depends_on") {
+        restore_short_form(dependencies);
+    }
     for file in items(service, "env_file") {
         full_path(project, file, "path");
     }
@@ -93,6 +96,13 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
         }
     }
     Ok(())
+}
+
+/// `docker stack deploy` accepts `depends_on` only as a list.
+fn restore_short_form(dependencies: &mut Value) {
+    if let Some(entries) = dependencies.as_mapping().filter(|entries| entries.values().all(Value::is_null)) {
+        *dependencies = entries.keys().cloned().collect();
+    }
 }
 
 fn items<'a>(service: &'a mut Mapping, key: &str) -> impl Iterator<Item = &'a mut Mapping> {

@@ -91,7 +91,7 @@ configs:
 #[test]
 fn service_options_are_converted() {
     let stack = stack(WEB).expect("the compose file is valid");
-    let web = stack.services.iter().find(|service| service.key == "web").expect("web");
+    let web = stack.spec.services.iter().find(|service| service.spec.name == "s_web").expect("web");
     let json = serde_json_of(&web.spec);
     for part in [
         r#""Name":"s_web","Labels":{"com.docker.stack.image":"web:2","com.docker.stack.namespace":"s","tier":"front"}"#,
@@ -129,35 +129,83 @@ fn serde_json_of(value: &impl serde::Serialize) -> String {
 #[test]
 fn a_stack_contains_the_objects_that_its_services_use() {
     let stack = stack(WEB).expect("the compose file is valid");
-    let networks: Vec<String> = stack.networks.iter().map(|network| serde_json_of(&network.create)).collect();
-    let names: Vec<&str> = stack.networks.iter().map(|network| network.name.as_str()).collect();
+    let networks: Vec<String> = stack.spec.networks.iter().map(serde_json_of).collect();
+    let names: Vec<&str> = stack.spec.networks.iter().map(|network| network.name.as_str()).collect();
     assert_eq!(names, ["s_default", "s_front"]);
     assert!(networks[1].contains(r#""Subnet":"10.9.0.0/24""#) && networks[1].contains(r#""Driver":"overlay""#), "{networks:?}");
     assert_eq!(stack.external_networks, ["outer"]);
-    let secret = &stack.secrets[0];
+    let secret = &stack.spec.secrets[0];
     assert_eq!((secret.name.as_str(), secret.data.bytes()), ("s_key", &b"s3cret"[..]));
-    let config = &stack.configs[0];
+    let config = &stack.spec.configs[0];
     assert_eq!((config.name.as_str(), config.data.bytes()), ("s_text", &b"hello 2"[..]));
     assert_eq!(config.templating.as_ref().map(|driver| driver.name.as_str()), Some("golang"));
-    let job = stack.services.iter().find(|service| service.key == "job").expect("job");
+    let job = stack.spec.services.iter().find(|service| service.spec.name == "s_job").expect("job");
     assert!(serde_json_of(&job.spec.mode).contains(r#"{"ReplicatedJob":{"MaxConcurrent":2,"TotalCompletions":2}}"#));
     assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
 }
 
 #[test]
 fn ignored_options_cause_warnings() {
-    let stack = stack("services: {a: {image: x, build: ., depends_on: [b], container_name: y, restart: always, networks: {n: {ipv4_address: 1.2.3.4}}}}\nnetworks: {n: {external: {name: other}}}")
+    let stack = stack("services: {a: {image: x, build: ., container_name: y, restart: always, networks: {n: {ipv4_address: 1.2.3.4}}}}\nnetworks: {n: {external: {name: other}}}")
         .expect("the compose file is valid");
     assert_eq!(
         stack.warnings,
         [
-            "Ignoring unsupported options: build, depends_on, networks.ipv4_address, restart\n",
+            "Ignoring unsupported options: build, networks.ipv4_address, restart\n",
             "Ignoring deprecated options:\n\ncontainer_name: Setting the container name is not supported.\n",
             "network n: network.external.name is deprecated. Please set network.name with external: true",
         ]
     );
     assert_eq!(stack.external_networks, ["other"]);
-    assert!(serde_json_of(&stack.services[0].spec.task_template.restart_policy).contains("any"));
+    assert!(serde_json_of(&stack.spec.services[0].spec.task_template.restart_policy).contains("any"));
+}
+
+#[test]
+fn dependencies_are_converted_and_a_migration_runs_once() {
+    let text = "services:
+      app:
+        image: x
+        depends_on: {db: {condition: service_healthy, restart: true}, debug: {required: false},
+                     migrate: {condition: service_completed_successfully, required: false}}
+      db: {image: x}
+      debug: {image: x, profiles: [debug]}
+      migrate: {image: x, depends_on: [db, elsewhere]}";
+    let Stack { spec, warnings, .. } = stack(text).expect("the file is valid");
+    let entries = spec.services.iter().flat_map(|service| &service.depends_on);
+    assert_eq!(
+        Vec::from_iter(entries.map(|entry| format!("{} {} {}", entry.service, entry.condition, entry.optional))),
+        ["s_db service_healthy false", "s_migrate service_completed_successfully true", "s_db service_started false"]
+    );
+    let migration = serde_json_of(&spec.services[2].spec);
+    assert!(migration.contains("ReplicatedJob") && migration.contains(r#""Condition":"none""#), "{migration}");
+    assert_eq!(
+        warnings,
+        [
+            "Ignoring services.app.depends_on.db.restart: an update of db restarts no other service",
+            "Ignoring services.app.depends_on.debug: the service is undefined, or its profile is not enabled",
+            "Ignoring services.migrate.depends_on.elsewhere: the service is undefined, or its profile is not enabled",
+        ]
+    );
+    let over = "services: {app: {depends_on: [db]}}";
+    let rendered = with(&[text, over], |project, options| project.to_yaml(options)).expect("loads").expect("renders");
+    assert!(rendered.contains("depends_on:\n      - db\n"), "{rendered}");
+    assert_eq!(stack(&rendered).expect("the file is valid").spec, spec);
+}
+
+#[test]
+fn impossible_dependencies_are_rejected() {
+    for (entries, awaited, expected) in [
+        ("[a]", "", "services.a.depends_on.a closes a dependency cycle: a -> a"),
+        ("[b]", "depends_on: [c]", "services.c.depends_on.b closes a dependency cycle: b -> c -> b"),
+        ("{b: {condition: service_started}}", "profiles: [p]", "whose profile is not enabled"),
+        ("{b: {condition: ready}}", "", "condition must be service_started"),
+        ("{b: {condition: service_healthy}}", "healthcheck: {disable: true}", "health check is disabled"),
+        ("{b: {condition: service_completed_successfully}}", "deploy: {mode: global}", "change its mode to global-job"),
+    ] {
+        let text =
+            format!("services: {{a: {{image: x, depends_on: {entries}}}, b: {{image: x, {awaited}}}, c: {{image: x, depends_on: [b]}}}}");
+        assert!(error(&text).contains(expected), "{}", error(&text));
+    }
 }
 
 #[test]
@@ -232,7 +280,7 @@ fn options_that_docker_ignores_change_no_spec_and_are_named() {
         (mount(tmpfs, "tmpfs: {size: 9, mode: 0700}"), mount(tmpfs, "tmpfs: {size: 9}"), "volumes.tmpfs.mode"),
         (mount(volume, "volume: {nocopy: true}"), mount(volume, ""), "volumes.volume.nocopy"),
     ] {
-        assert_eq!(of(&keys).services[0].spec, of(&plain).services[0].spec, "{keys}");
+        assert_eq!(of(&keys).spec.services[0].spec, of(&plain).spec.services[0].spec, "{keys}");
         assert_eq!(of(&keys).warnings[0], format!("Ignoring unsupported options: {name}\n"));
     }
 }
@@ -250,7 +298,7 @@ fn an_incomplete_project_has_warnings_too() {
 
 #[test]
 fn spec_matches_one_deployed_by_docker() {
-    let of = |text: &str| serde_json_of(&stack(text).expect("the compose file is valid").services[0].spec.task_template);
+    let of = |text: &str| serde_json_of(&stack(text).expect("the compose file is valid").spec.services[0].spec.task_template);
     let listed = of("services: {a: {image: x, extra_hosts: ['b:2.2.2.2', 'a:1.1.1.1'], environment: {PROXY: 1, PROXY2: 2}}}");
     assert!(listed.contains(r#""Hosts":["2.2.2.2 b","1.1.1.1 a"]"#), "{listed}");
     assert!(listed.contains(r#""Env":["PROXY2=2","PROXY=1"]"#), "{listed}");
@@ -277,7 +325,7 @@ fn the_first_document_counts_in_any_encoding() {
     for rest in ["services: {b: {image: x}}", "{"] {
         let stack = stack(&format!("{text}{rest}")).expect("the first document is valid");
         assert_eq!(
-            (stack.services.len(), stack.warnings),
+            (stack.spec.services.len(), stack.warnings),
             (1, vec!["Ignoring the YAML documents after the first one in 0.yml".to_owned()])
         );
     }
@@ -296,7 +344,8 @@ fn unquoted_numbers_get_dockers_text_also_after_rendering() {
         let text = format!("x-é: &e {{A: {written}}}\nservices: {{a: {{image: x, command: [0755], environment: {{<<: *e}}, labels: *e}}}}");
         let rendered = with(&[&text], |project, options| project.to_yaml(options)).expect("loads").expect("renders");
         for text in [text, rendered] {
-            let spec = stack(&text).expect("the file is valid").services.remove(0).spec.task_template.container_spec.expect("a container");
+            let spec =
+                stack(&text).expect("the file is valid").spec.services.remove(0).spec.task_template.container_spec.expect("a container");
             assert_eq!([&spec.env[0][2..], &spec.labels["A"], &spec.args[0]], [expected, expected, "0755"], "{text}");
         }
     }
@@ -308,11 +357,11 @@ fn an_unknown_mount_option_is_only_reported() {
         |mount: &str| stack(&format!("services: {{a: {{image: x, volumes: ['{mount}']}}}}\nvolumes: {{data: }}")).expect("valid");
     assert_eq!(with_mount("data:/x:/y").warnings, ["Ignoring unsupported options: volumes./y\n"]);
     for mount in ["data:/x:/y", "data:/x:ro,rw"] {
-        assert_eq!(with_mount(mount).services[0].spec, with_mount("data:/x").services[0].spec);
+        assert_eq!(with_mount(mount).spec.services[0].spec, with_mount("data:/x").spec.services[0].spec);
     }
 }
 
 #[test]
 fn included_paths_are_interpolated() {
-    assert_eq!(stack("include: ['part${TAG}.yml']").expect("the file is valid").services[0].key, "b");
+    assert_eq!(stack("include: ['part${TAG}.yml']").expect("the file is valid").spec.services[0].spec.name, "s_b");
 }

@@ -58,7 +58,7 @@ fn dns(nameservers: Vec<String>, search: Vec<String>, options: Vec<String>) -> O
 }
 
 /// `disable` maps to the test `NONE`.
-fn health(node: &Node<'_>) -> Result<HealthConfig> {
+pub(super) fn health(node: &Node<'_>) -> Result<HealthConfig> {
     node.check_keys(&["disable", "interval", "retries", "test", "timeout", "start_period", "start_interval"])?;
     let test = node.get("test").map_or_else(|| Ok(Vec::new()), |test| test.texts())?;
     if node.get("disable").map(|node| node.boolean()).transpose()?.unwrap_or_default() {

@@ -51,7 +51,7 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
 }
 
 /// `scale` is a legacy name for `deploy.replicas`.
-pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<ServiceMode> {
+pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>, is_migration: bool) -> Result<ServiceMode> {
     let of_deploy = |key: &str| deploy.and_then(|deploy| deploy.get(key));
     let mode = of_deploy("mode").map(|mode| mode.text()).transpose()?.unwrap_or_default();
     let replicas = of_deploy("replicas").or_else(|| service.get("scale"));
@@ -61,9 +61,9 @@ pub(super) fn mode(service: &Node<'_>, deploy: Option<&Node<'_>>) -> Result<Serv
     let only_replicated = |node: &Node<'_>| node.invalid("replicas can only be used with replicated or replicated-job mode");
     let none = ServiceMode::default();
     match (mode.as_str(), at) {
-        ("" | "replicated", _) => Ok(ServiceMode { replicated: Some(ReplicatedService { replicas }), ..none }),
-        ("replicated-job", _) => {
-            let max_concurrent = max_concurrent.or(replicas);
+        ("" | "replicated", _) if !is_migration => Ok(ServiceMode { replicated: Some(ReplicatedService { replicas }), ..none }),
+        ("" | "replicated-job", _) => {
+            let max_concurrent = max_concurrent.filter(|_| !mode.is_empty()).or(replicas);
             Ok(ServiceMode { replicated_job: Some(ReplicatedJob { max_concurrent, total_completions: replicas }), ..none })
         }
         ("global" | "global-job", Some(at)) => Err(only_replicated(&at)),

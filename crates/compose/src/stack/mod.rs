@@ -2,6 +2,7 @@
 
 mod container;
 pub(crate) mod context;
+mod dependencies;
 mod deploy;
 pub(crate) mod environment;
 mod mounts;
@@ -11,36 +12,27 @@ mod service;
 pub(crate) mod unsupported;
 
 pub use context::{IMAGE_LABEL, NAMESPACE_LABEL};
-pub use networks::StackNetwork;
+pub use payloads::SecretSource;
 
 use crate::error::Result;
 use crate::node::Node;
 use crate::{LoadOptions, Project};
 use context::StackContext;
+use dependencies::DependencyGraph;
 use serde_norway::Value;
 use std::collections::BTreeMap;
-use swarm_types::{PayloadSpec, ServiceSpec};
+use swarm_types::deploy::{StackServiceSpec, StackSpec};
 
-/// The objects of a stack, sorted by their keys in the compose files.
 #[derive(Debug, Clone)]
 pub struct Stack {
-    /// The networks to create. Unused networks are omitted.
-    pub networks: Vec<StackNetwork>,
+    /// The objects, sorted by their keys in the compose files. Unused networks are omitted.
+    pub spec: StackSpec,
     /// The networks that must already exist.
     pub external_networks: Vec<String>,
-    pub secrets: Vec<PayloadSpec>,
-    pub configs: Vec<PayloadSpec>,
-    /// Secret and config references have only names. The caller fills in the ids.
-    pub services: Vec<StackService>,
+    /// By the name of a secret. A secret with a driver or with its value in a compose file has no entry.
+    pub secret_sources: BTreeMap<String, SecretSource>,
     /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
-}
-
-#[derive(Debug, Clone)]
-pub struct StackService {
-    /// The service's key under `services`.
-    pub key: String,
-    pub spec: ServiceSpec,
 }
 
 impl Project {
@@ -48,19 +40,29 @@ impl Project {
     pub fn stack(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
         let context = self.context(namespace, load_options)?;
         unsupported::check(&context)?;
+        let dependencies = DependencyGraph::read(&context)?;
+        let migrations = dependencies.migrations();
         let mut services = Vec::new();
         for (key, node) in context.section("services") {
-            services.push(StackService { key: key.clone(), spec: service::spec(&context, key, node)? });
+            let spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
+            services.push(StackServiceSpec { spec, depends_on: dependencies.for_service(&context, key) });
         }
         let (networks, external_networks) = networks::for_stack(&context)?;
+        let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
+        let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
         Ok(Stack {
-            networks,
+            spec: StackSpec { networks, secrets, configs, services },
             external_networks,
-            secrets: payloads::for_stack(&context, payloads::SECRETS)?,
-            configs: payloads::for_stack(&context, payloads::CONFIGS)?,
-            services,
+            secret_sources: payloads::secret_sources(&context)?,
             warnings: unsupported::warnings(&context)?,
         })
+    }
+
+    /// Whether the text of a compose file may hold the value of a secret.
+    #[must_use]
+    pub fn has_inline_secret(&self) -> bool {
+        let secrets = self.tree.get("secrets").and_then(Value::as_mapping);
+        secrets.is_some_and(|secrets| secrets.values().any(|secret| secret.get("content").is_some()))
     }
 
     /// Returns the [`Stack::warnings`], also for a project that is not complete enough for a stack.

@@ -13,13 +13,6 @@ const DEFAULT: &str = "default";
 /// Per-container settings, which do not apply to a service with many tasks.
 const IGNORED: [&str; 7] = ["ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "priority", "gw_priority", "interface_name"];
 
-/// A network to create.
-#[derive(Debug, Clone)]
-pub struct StackNetwork {
-    pub name: String,
-    pub create: NetworkCreate,
-}
-
 /// Returns the settings under a service's `networks` by network key.
 fn network_settings<'a>(service: &Node<'a>) -> Result<BTreeMap<String, Node<'a>>> {
     Ok(service.get("networks").map(|networks| networks.entries()).transpose()?.unwrap_or_default())
@@ -63,7 +56,7 @@ fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: 
 }
 
 /// Returns the networks to create and the names of the external networks. Omits unused networks.
-pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>, Vec<String>)> {
+pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<NetworkCreate>, Vec<String>)> {
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
         let used = network_settings(service)?;
@@ -76,7 +69,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>
     let mut external_names = Vec::new();
     for key in names {
         let Some(network) = context.object("networks", &key) else {
-            to_create.push(StackNetwork { name: context.scoped_name(&key), create: default_request(context) });
+            to_create.push(NetworkCreate { name: context.scoped_name(&key), ..default_request(context) });
             continue;
         };
         let name = context.name_of(&key, network)?;
@@ -95,7 +88,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<StackNetwork>
         if external(network)?.is_some() {
             external_names.push(name);
         } else {
-            to_create.push(StackNetwork { name, create: create(context, network)? });
+            to_create.push(NetworkCreate { name, ..create(context, network)? });
         }
     }
     Ok((to_create, external_names))

@@ -4,6 +4,9 @@ use super::context::{StackContext, external};
 use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use swarm_types::{ConfigReference, Driver, FileTarget, PayloadSpec, RuntimeTarget, SecretReference};
 
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +61,27 @@ fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Resul
     let value =
         (context.load_options.variables)(&name).ok_or_else(|| variable.invalid(format!("environment variable {name:?} is not set")))?;
     Ok(value.into_bytes())
+}
+
+/// Where the value of a secret can be read again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecretSource {
+    File(PathBuf),
+    Variable(String),
+}
+
+pub(super) fn secret_sources(context: &StackContext<'_>) -> Result<BTreeMap<String, SecretSource>> {
+    let mut sources = BTreeMap::new();
+    for (key, node) in context.section(SECRETS.section) {
+        let source = match ["driver", "file", "content", "environment"].map(|key| node.get(key)) {
+            _ if external(node)?.is_some() => continue,
+            [None, Some(file), ..] => SecretSource::File(context.project.path(&file.text()?)),
+            [None, None, None, Some(variable)] => SecretSource::Variable(variable.text()?),
+            _ => continue,
+        };
+        sources.insert(context.name_of(key, node)?, source);
+    }
+    Ok(sources)
 }
 
 /// The full name of a secret or config, and its file in the container.

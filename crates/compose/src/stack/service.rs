@@ -6,9 +6,10 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use swarm_types::validate::{ImageReference, check_service_name};
-use swarm_types::{EndpointMode, EndpointSpec, PortConfig, ServiceSpec, TaskSpec};
+use swarm_types::{EndpointMode, EndpointSpec, PortConfig, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
 
-pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Result<ServiceSpec> {
+/// By default a migration is a replicated job with one attempt, as in Compose.
+pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_migration: bool) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
     let image = node.get("image").map(|image| image.text()).transpose()?.unwrap_or_default();
     ImageReference::parse(&image).map_err(|error| ComposeError::Image { service: key.to_owned(), reason: error.to_string() })?;
@@ -17,14 +18,15 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
     let mut labels = deploy.as_ref().and_then(|deploy| deploy.get("labels")).map(|labels| labels.labels()).transpose()?.unwrap_or_default();
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let policy = |key: &str| deploy.as_ref().and_then(|deploy| deploy.get(key)).map(|node| deploy::policy(&node)).transpose();
+    let default_restart = is_migration.then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });
     Ok(ServiceSpec {
         name,
         labels: context.labels(labels),
-        mode: deploy::mode(node, deploy.as_ref())?,
+        mode: deploy::mode(node, deploy.as_ref(), is_migration)?,
         task_template: TaskSpec {
             container_spec: Some(container::spec(context, key, node)?),
             resources: deploy::resources(node, deploy.as_ref())?,
-            restart_policy: deploy::restart(node, deploy.as_ref())?,
+            restart_policy: deploy::restart(node, deploy.as_ref())?.or(default_restart),
             placement: Some(deploy::placement(node, deploy.as_ref())?),
             networks: networks::for_service(context, key, node)?,
             log_driver: container::log_driver(node)?,

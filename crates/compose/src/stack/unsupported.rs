@@ -42,6 +42,7 @@ const SUPPORTED: &[&str] = &[
     "networks",
     "ports",
     "deploy",
+    "depends_on",
     "profiles",
     "extends",
     "scale",
@@ -66,7 +67,6 @@ const IGNORED: &[&str] = &[
     "cpu_percent",
     "cpu_rt_period",
     "cpu_rt_runtime",
-    "depends_on",
     "develop",
     "device_cgroup_rules",
     "devices",
@@ -168,6 +168,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     if !deprecated.is_empty() {
         warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
     }
+    warnings.extend(super::dependencies::warnings(context)?);
     warnings.extend(context.project.host_ip_warnings()?);
     warnings.extend(external_name_warnings(context)?);
     Ok(warnings)
