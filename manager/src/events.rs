@@ -204,6 +204,8 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::ServiceHistory(_)
         | Key::User(_)
         | Key::BrowserSession(_)
+        | Key::Stack(_)
+        | Key::StackRevision(_)
         | Key::StackPolicy(_)
         | Key::AuditRecord => None,
     }

@@ -136,6 +136,8 @@ impl Planner {
                     | Key::ServiceHistory(_)
                     | Key::User(_)
                     | Key::BrowserSession(_)
+                    | Key::Stack(_)
+                    | Key::StackRevision(_)
                     | Key::StackPolicy(_)
                     | Key::AuditRecord,
                     ..,

@@ -157,6 +157,8 @@ impl State {
             | Object::Spec(_)
             | Object::ServiceHistory(_)
             | Object::BrowserSession(_)
+            | Object::Stack(_)
+            | Object::StackRevision(_)
             | Object::AuditRecord(_) => Ok(()),
         }
     }
@@ -213,6 +215,8 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::Config(config) => Arc::make_mut(config).version = version,
         Object::Certificate(certificate) => Arc::make_mut(certificate).version = version,
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
+        Object::Stack(stack) => Arc::make_mut(stack).version = version,
+        Object::StackRevision(revision) => Arc::make_mut(revision).version = version,
         Object::BrowserSession(session) => Arc::make_mut(session).version = version,
         Object::User(user) => Arc::make_mut(user).api.version = version,
         Object::Spec(_) | Object::ServiceHistory(_) | Object::AuditRecord(_) => {}

@@ -1,11 +1,11 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, ServiceHistory, Task, User};
+use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, ServiceHistory, Stack, StackRevision, Task, User};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
     Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId,
-    SharedSpec, SpecId, StackPolicyId, TaskId, TaskState, UserId, Version,
+    SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -55,6 +55,8 @@ pub enum Object {
     User(Arc<User>),
     BrowserSession(Arc<BrowserSession>),
     StackPolicy(Arc<StackPolicy>),
+    Stack(Arc<Stack>),
+    StackRevision(Arc<StackRevision>),
     /// Can only be created. Applying sets its sequence number.
     AuditRecord(Arc<AuditRecord>),
 }
@@ -75,6 +77,8 @@ pub enum Key {
     User(UserId),
     BrowserSession(BrowserSessionId),
     StackPolicy(StackPolicyId),
+    Stack(StackId),
+    StackRevision(StackRevisionId),
     /// The next record of the audit log. It never exists, so records never conflict.
     AuditRecord,
 }
@@ -94,6 +98,7 @@ pub enum Table {
     StackPolicies,
     AuditLog,
     BrowserSessions,
+    Stacks,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -147,6 +152,8 @@ impl Object {
             Self::User(u) => Key::User(u.api.id),
             Self::BrowserSession(s) => Key::BrowserSession(s.id),
             Self::StackPolicy(p) => Key::StackPolicy(p.id),
+            Self::Stack(s) => Key::Stack(s.id),
+            Self::StackRevision(r) => Key::StackRevision(r.id),
             Self::AuditRecord(_) => Key::AuditRecord,
         }
     }
@@ -166,6 +173,8 @@ impl Object {
             Self::User(u) => u.api.version,
             Self::BrowserSession(s) => s.version,
             Self::StackPolicy(p) => p.version,
+            Self::Stack(s) => s.version,
+            Self::StackRevision(r) => r.version,
         }
     }
 
@@ -213,6 +222,7 @@ impl Key {
             Self::User(_) => Table::Users,
             Self::BrowserSession(_) => Table::BrowserSessions,
             Self::StackPolicy(_) => Table::StackPolicies,
+            Self::Stack(_) | Self::StackRevision(_) => Table::Stacks,
             Self::AuditRecord => Table::AuditLog,
         }
     }
@@ -234,6 +244,7 @@ impl Table {
             | Self::Users
             | Self::BrowserSessions
             | Self::StackPolicies
+            | Self::Stacks
             | Self::AuditLog => Release::FIRST,
         }
     }

@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{AccessTables, NewerState, Object, State};
+use crate::{AccessTables, NewerState, Object, StackTables, State};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -53,6 +53,7 @@ impl State {
             configs,
             certificates,
             access: AccessTables { users, sessions, policies, audit_log, stack_objects: _ },
+            stacks: StackTables { stacks, revisions },
             specs,
             networks,
             nodes,
@@ -73,6 +74,8 @@ impl State {
             Section::new(users.len(), users.values(), Object::User),
             Section::new(sessions.len(), sessions.values(), Object::BrowserSession),
             Section::new(policies.len(), policies.values(), Object::StackPolicy),
+            Section::new(stacks.len(), stacks.values(), Object::Stack),
+            Section::new(revisions.len(), revisions.values(), Object::StackRevision),
             Section::new(records.len(), records.into_iter(), Object::AuditRecord),
             Section::new(specs.len(), specs.values(), Object::Spec),
             Section::new(networks.len(), networks.values(), Object::Network),

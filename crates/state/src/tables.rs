@@ -3,8 +3,8 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    AccessTables, Certificate, Cluster, Key, Network, Node, Object, Service, Table, Task, TaskClass, claims, named_table::NamedTable,
-    payload_table::PayloadTable, task_table::TaskTable,
+    AccessTables, Certificate, Cluster, Key, Network, Node, Object, Service, StackTables, Table, Task, TaskClass, claims,
+    named_table::NamedTable, payload_table::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
@@ -31,6 +31,7 @@ pub struct State {
     pub(crate) networks: NamedTable<Network>,
     pub(crate) certificates: NamedTable<Certificate>,
     pub(crate) access: AccessTables,
+    pub(crate) stacks: StackTables,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
@@ -269,6 +270,11 @@ impl State {
         &self.access
     }
 
+    #[must_use]
+    pub fn stacks(&self) -> &StackTables {
+        &self.stacks
+    }
+
     /// Returns the services, networks, secrets and configs of a stack, including removed networks.
     pub fn stack_objects(&self, stack: &str) -> impl Iterator<Item = Object> {
         self.access.stack_keys(stack).filter_map(|key| self.get(key)).filter(move |object| object.stack() == Some(stack))
@@ -299,6 +305,8 @@ impl State {
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.get(&id).cloned().map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.get(&id).cloned().map(Object::StackPolicy),
+            Key::Stack(id) => self.stacks.stacks.get(&id).cloned().map(Object::Stack),
+            Key::StackRevision(id) => self.stacks.revisions.get(&id).cloned().map(Object::StackRevision),
             Key::AuditRecord => None,
         }
     }
@@ -334,6 +342,8 @@ impl State {
             Object::User(new) => self.access.users.insert(new).map(Object::User),
             Object::BrowserSession(new) => self.access.sessions.insert(new.id, new).map(Object::BrowserSession),
             Object::StackPolicy(new) => self.access.policies.insert(new).map(Object::StackPolicy),
+            Object::Stack(new) => self.stacks.stacks.insert(new.id, new).map(Object::Stack),
+            Object::StackRevision(new) => self.stacks.revisions.insert(new.id, new).map(Object::StackRevision),
             Object::AuditRecord(new) => {
                 self.access.audit_log.append(new);
                 None
@@ -390,6 +400,8 @@ impl State {
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
+            Key::Stack(id) => self.stacks.stacks.remove(&id).map(Object::Stack),
+            Key::StackRevision(id) => self.stacks.revisions.remove(&id).map(Object::StackRevision),
             Key::AuditRecord => None,
             Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
             Key::Service(id) => {

@@ -125,6 +125,10 @@ id!(/// A login link, and the session of a browser that it becomes.
     BrowserSessionId);
 id!(/// The grants and the quota of one stack name.
     StackPolicyId);
+id!(/// A stack that the leader deploys.
+    StackId);
+id!(/// The specs of one revision of a stack.
+    StackRevisionId);
 id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.

@@ -97,7 +97,14 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     let rank = |change: &&mut Change| match change.key() {
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
-        Key::Task(_) | Key::Spec(_) | Key::Certificate(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) | Key::AuditRecord => 2,
+        Key::Task(_)
+        | Key::Spec(_)
+        | Key::Certificate(_)
+        | Key::ServiceHistory(_)
+        | Key::BrowserSession(_)
+        | Key::Stack(_)
+        | Key::StackRevision(_)
+        | Key::AuditRecord => 2,
     };
     let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
     let Some(change) = changes.iter_mut().min_by_key(rank).filter(|_| !has_record) else { return };
@@ -143,6 +150,8 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::Certificate(_)
         | Object::ServiceHistory(_)
         | Object::BrowserSession(_)
+        | Object::Stack(_)
+        | Object::StackRevision(_)
         | Object::AuditRecord(_) => "",
     };
     (name, object.stack())

@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::{Certificate, Change, Key, Network, Object, State, StoredSpec, Task};
+use swarm_state::{Certificate, Change, Key, Network, Object, Stack, StackDeployment, StackRevision, State, StoredSpec, Task};
 use swarm_types::{Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version};
 
 /// Describes one change. There are few objects, so changes often collide. Some values of `fault` produce an invalid change.
@@ -19,7 +19,7 @@ struct ChangeSeed {
 }
 
 fn seed() -> impl Strategy<Value = ChangeSeed> {
-    (0_u8..16, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
+    (0_u8..18, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
 }
 
 const NAMES: [&str; 4] = ["web", "Web", "db", "api"];
@@ -37,6 +37,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
         13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
         14 => Key::AuditRecord,
+        16 => Key::Stack(Stack::id_of(NAMES[usize::from(which % 4)])),
+        17 => Key::StackRevision(swarm_types::StackRevisionId::from_random([which; 16])),
         _ => Key::Cluster,
     };
     let version = if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
@@ -86,6 +88,14 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             Object::Certificate(Arc::new(Certificate { version, ..certificate }))
         }
         Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
+        Key::Stack(_) => Object::Stack(Arc::new(stack(NAMES[usize::from(which % 4)], detail))),
+        Key::StackRevision(id) => Object::StackRevision(Arc::new(StackRevision {
+            id,
+            version,
+            services: vec![],
+            payload_versions: BTreeMap::new(),
+            source: None,
+        })),
         Key::AuditRecord | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {
             let mut cluster = cluster();
@@ -94,6 +104,32 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         }
     };
     Change::Put { replaces: if matches!(key, Key::Spec(_)) { Version::default() } else { version }, object }
+}
+
+fn stack(name: &str, detail: u8) -> Stack {
+    let deployment = StackDeployment {
+        number: detail.into(),
+        author: Default::default(),
+        target: swarm_types::StackRevisionId::from_random([detail; 16]),
+        fallback: None,
+        is_rollback: false,
+        outcome: Default::default(),
+        message: String::new(),
+        timeout_seconds: 0,
+        progressed_at: Timestamp::default(),
+        steps: vec![Default::default()],
+        failed_steps: vec![],
+        prune: BTreeMap::new(),
+        payload_baseline: BTreeMap::new(),
+    };
+    Stack {
+        id: Stack::id_of(name),
+        version: Version::default(),
+        name: name.to_owned(),
+        revisions: vec![],
+        deployment,
+        former_deployments: vec![],
+    }
 }
 
 fn changed_task(state: &State, id_: TaskId, seed: ChangeSeed, template: SpecId, version: Version) -> Task {

@@ -116,6 +116,8 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             | Key::ServiceHistory(_)
             | Key::User(_)
             | Key::BrowserSession(_)
+            | Key::Stack(_)
+            | Key::StackRevision(_)
             | Key::AuditRecord => {}
             Key::Service(_) | Key::Spec(_) | Key::StackPolicy(_) => {}
         }

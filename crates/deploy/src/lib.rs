@@ -1,0 +1,11 @@
+//! Decides how a stack is deployed: the order of its services, the next steps, the verdict and the history.
+//!
+//! Invariants:
+//! - The state holds everything that a decision needs, so a new leader continues where the old one stopped.
+//! - A step and the record of it are in one batch, so no step runs twice.
+//!
+//! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
+
+mod order;
+
+pub use order::{OrderError, deploy_order};

@@ -1,0 +1,115 @@
+//! Orders the services of a stack by `depends_on`.
+//!
+//! A *migration* is a job that a service awaits with `service_completed_successfully`. The migrations and their dependencies go first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::{
+    ServiceSpec,
+    deploy::{Dependency, DependencyCondition, StackServiceSpec},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OrderError {
+    #[error("the stack has two services named {0}")]
+    Duplicate(String),
+    #[error("service {service} depends on {dependency}, which the stack does not define")]
+    UnknownDependency { service: String, dependency: String },
+    #[error("service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job")]
+    NotAJob { service: String, dependency: String },
+    /// The first service is also the last.
+    #[error("depends_on has a cycle: {}", .0.join(" -> "))]
+    Cycle(Vec<String>),
+}
+
+/// Returns the indexes of the services in the order of their deployment. An optional dependency may be missing.
+pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderError> {
+    let dependencies = resolve_dependencies(services)?;
+    let mut dependents = vec![Vec::new(); services.len()];
+    for (index, dependencies) in dependencies.iter().enumerate() {
+        dependencies.iter().for_each(|dependency| dependents[*dependency].push(index));
+    }
+    let mut open: Vec<usize> = dependencies.iter().map(BTreeSet::len).collect();
+    let mut order: Vec<usize> = (0..services.len()).filter(|index| open[*index] == 0).collect();
+    let mut visited = 0;
+    while let Some(&index) = order.get(visited) {
+        visited += 1;
+        for &dependent in &dependents[index] {
+            open[dependent] -= 1;
+            order.extend((open[dependent] == 0).then_some(dependent));
+        }
+    }
+    if let Some(cycle) = find_cycle(&dependencies, &open) {
+        return Err(OrderError::Cycle(cycle.into_iter().map(|index| services[index].spec.name.clone()).collect()));
+    }
+    let graph = DependencyGraph::new(services.iter().map(|service| (service.spec.name.as_str(), &service.depends_on[..])));
+    order.sort_by_key(|index| !graph.goes_first(&services[*index].spec.name));
+    Ok(order)
+}
+
+fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<usize>>, OrderError> {
+    let mut indexes = BTreeMap::new();
+    for (index, service) in services.iter().enumerate() {
+        if indexes.insert(&service.spec.name, index).is_some() {
+            return Err(OrderError::Duplicate(service.spec.name.clone()));
+        }
+    }
+    let resolve = |service: &StackServiceSpec, entry: &Dependency| {
+        let service = service.spec.name.clone();
+        let dependency = entry.service.clone();
+        match indexes.get(&dependency) {
+            None if entry.optional => None,
+            None => Some(Err(OrderError::UnknownDependency { service, dependency })),
+            Some(index) if awaits_completion(entry) && !is_job(&services[*index].spec) => {
+                Some(Err(OrderError::NotAJob { service, dependency }))
+            }
+            Some(index) => Some(Ok(*index)),
+        }
+    };
+    services.iter().map(|service| service.depends_on.iter().filter_map(|entry| resolve(service, entry)).collect()).collect()
+}
+
+/// Each service with an open dependency depends on another such service, so a walk along them returns to one.
+fn find_cycle(dependencies: &[BTreeSet<usize>], open: &[usize]) -> Option<Vec<usize>> {
+    let mut path = vec![open.iter().position(|count| *count > 0)?];
+    loop {
+        let next = *dependencies[*path.last()?].iter().find(|index| open[**index] > 0)?;
+        let start = path.iter().position(|index| *index == next);
+        path.push(next);
+        if let Some(start) = start {
+            return Some(path.split_off(start));
+        }
+    }
+}
+
+pub(crate) fn is_job(spec: &ServiceSpec) -> bool {
+    spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
+}
+
+fn awaits_completion(dependency: &Dependency) -> bool {
+    dependency.condition == DependencyCondition::CompletedSuccessfully
+}
+
+pub(crate) struct DependencyGraph<'a> {
+    /// The migrations and all that they depend on.
+    first: BTreeSet<&'a str>,
+}
+
+impl<'a> DependencyGraph<'a> {
+    pub(crate) fn new(services: impl Iterator<Item = (&'a str, &'a [Dependency])>) -> Self {
+        let declared: BTreeMap<_, _> = services.collect();
+        let entries = || declared.values().copied().flatten();
+        let migrations: BTreeSet<_> = entries().filter(|entry| awaits_completion(entry)).map(|entry| entry.service.as_str()).collect();
+        let mut first = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(migrations.iter().copied());
+        while let Some(name) = unvisited.pop() {
+            if first.insert(name) {
+                unvisited.extend(declared.get(name).copied().into_iter().flatten().map(|entry| entry.service.as_str()));
+            }
+        }
+        Self { first }
+    }
+
+    fn goes_first(&self, name: &str) -> bool {
+        self.first.contains(name)
+    }
+}

@@ -1,0 +1,66 @@
+//! Defines the progress of a deployment. It holds everything that a new leader needs to continue.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use swarm_types::{
+    ServiceId, StackRevisionId, TaskId, Timestamp,
+    deploy::{Outcome, PayloadVersions, ServicePhase},
+    is_default,
+};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StackDeployment {
+    pub number: u64,
+    pub author: DeploymentAuthor,
+    /// The revision whose specs the steps write.
+    pub target: StackRevisionId,
+    /// The revision to which a failure returns.
+    pub fallback: Option<StackRevisionId>,
+    /// A rollback keeps the current counts, and starts no canary.
+    pub is_rollback: bool,
+    pub outcome: Outcome,
+    pub message: String,
+    pub timeout_seconds: u64,
+    /// The time of the last step, or of the verdict.
+    pub progressed_at: Timestamp,
+    pub steps: Vec<DeploymentStep>,
+    /// The steps whose failure has caused the return to `fallback`.
+    pub failed_steps: Vec<DeploymentStep>,
+    /// The services to remove after the last step, by name.
+    pub prune: BTreeMap<String, ServiceBaseline>,
+    /// The versions that were current at the start. A version that another client has made current since then stays current.
+    pub payload_baseline: PayloadVersions,
+}
+
+/// The client with whose rights each step runs, in the form of the headers that name it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeploymentAuthor {
+    pub subject: String,
+    pub caller: String,
+}
+
+/// The deployment of one service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeploymentStep {
+    pub name: String,
+    pub phase: ServicePhase,
+    /// `None` until the service exists.
+    pub baseline: Option<ServiceBaseline>,
+    pub started_at: Timestamp,
+    /// Whether this deployment has written the service, or has taken over its update. Otherwise the update status is an earlier one.
+    pub owns_update: bool,
+    /// The reason of a failure.
+    #[serde(skip_serializing_if = "is_default")]
+    pub message: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_task: Option<TaskId>,
+}
+
+/// A service as the deployment has found or written it. A difference reveals the change of another client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceBaseline {
+    pub id: ServiceId,
+    pub revision_index: u64,
+    pub replicas: Option<u64>,
+}
