@@ -27,6 +27,7 @@ struct Label {
 }
 
 const LABELS: &[Label] = &[
+    Label { name: crate::deploy::BUILT_LABEL, since: Release::FIRST, expected: "true", parse: |_, value| (value == "true").then_some(()) },
     Label {
         name: "swarm.min-release",
         since: Release::FIRST,

@@ -33,6 +33,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
     };
     for (name, value) in labels {
         match (name.as_str(), owner) {
+            (swarm_types::deploy::BUILT_LABEL, LabelOwner::Service) => {}
             (STACK_LABEL, _) if *value != policy.name => {
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }

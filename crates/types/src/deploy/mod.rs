@@ -1,10 +1,12 @@
 //! Defines the requests and responses of deployments: stacks, plans, revisions, canaries, and the versions of secrets and configs.
 
+mod build;
 mod diff;
 mod plan;
 mod request;
 mod status;
 
+pub use build::*;
 pub use diff::*;
 pub use plan::*;
 pub use request::*;
