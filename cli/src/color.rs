@@ -3,12 +3,13 @@
 use anstyle::{AnsiColor, Style};
 use swarm_template::text_width;
 
-const GOOD: Style = AnsiColor::Green.on_default();
+pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
 pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
 pub(crate) const ERROR: Style = AnsiColor::Red.on_default();
 
 /// Other columns get no color, even if a name in them equals a state.
-const STATE_HEADINGS: [&str; 7] = ["STATUS", "AVAILABILITY", "MANAGER STATUS", "TLS STATUS", "CURRENT STATE", "REPLICAS", "VERDICT"];
+const STATE_HEADINGS: [&str; 8] =
+    ["STATUS", "AVAILABILITY", "MANAGER STATUS", "TLS STATUS", "CURRENT STATE", "REPLICAS", "VERDICT", "OUTCOME"];
 /// Columns are at least this far apart.
 const COLUMN_GAP: &str = "   ";
 
@@ -32,7 +33,7 @@ pub(crate) fn state_style(text: &str) -> Style {
         // Only a bare `Ready` is good. `Ready 5 seconds ago` is a task that does not run yet.
         None if state == "ready" && text.trim_end().len() > state.len() => WARNING,
         None => match state.as_str() {
-            "ready" | "active" | "leader" | "reachable" | "running" | "healthy" | "complete" | "ok" => GOOD,
+            "ready" | "active" | "leader" | "reachable" | "running" | "healthy" | "complete" | "ok" | "succeeded" => GOOD,
             "down" | "unreachable" | "failed" | "rejected" | "orphaned" | "wrong" | "denied" => ERROR,
             "shutdown" | "remove" | "no" | "allowed" => Style::new(),
             _ => WARNING,

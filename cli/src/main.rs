@@ -21,6 +21,7 @@ mod prompt;
 mod prune;
 mod query;
 mod render;
+mod revisions;
 mod route;
 mod service;
 mod stack;

@@ -29,6 +29,7 @@ use crate::query::escape;
 use crate::render::inspect::InspectFlags;
 use crate::render::list::ListArgs;
 use crate::render::task_table::TaskFlags;
+use crate::revisions::{self, DiffArgs, HistoryArgs};
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 
 #[derive(clap::Subcommand, Debug)]
@@ -69,6 +70,12 @@ pub(crate) enum ServiceCommand {
     /// Revert changes to a service's configuration
     #[command(override_usage = "[OPTIONS] SERVICE")]
     Rollback(RollbackArgs),
+    /// List the last revisions of a service
+    #[command(override_usage = "[OPTIONS] SERVICE")]
+    History(HistoryArgs),
+    /// Compare two revisions of a service
+    #[command(override_usage = "SERVICE [FROM [TO]]")]
+    Diff(DiffArgs),
     /// Remove one or more services
     #[command(override_usage = "SERVICE [SERVICE...]", alias = "remove")]
     Rm(RmArgs),
@@ -156,6 +163,9 @@ pub(crate) struct ScaleArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RollbackArgs {
+    /// Return to this revision of the history, and keep the number of replicas
+    #[arg(long, value_name = "uint")]
+    to: Option<u64>,
     #[command(flatten)]
     wait: WaitFlags,
     #[arg(hide = true)]
@@ -216,8 +226,13 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;
-            rollback::rollback(args.wait, service, cli).await
+            match args.to {
+                Some(revision) => rollback::restore_revision(args.wait, service, revision, cli).await,
+                None => rollback::rollback(args.wait, service, cli).await,
+            }
         }
+        ServiceCommand::History(args) => revisions::history("service", &args, invocation, cli).await,
+        ServiceCommand::Diff(args) => revisions::diff("service", &args, invocation, cli).await,
         ServiceCommand::Rm(args) => {
             invocation.at_least_one_arg(&args.services)?;
             cli.api.delete_each(&args.services, |service| format!("/services/{}", escape(service))).await

@@ -1,0 +1,105 @@
+//! `history` and `diff` of stacks and services, and the changes of a plan.
+
+use crate::cli::Cli;
+use crate::color;
+use crate::command_line::Invocation;
+use crate::error::{CliError, CliResult};
+use crate::output::{escape_control, print_line, print_raw, stdout_has_colors};
+use crate::query::escape;
+use crate::render::list::{FORMAT_HELP, ago, capitalized, choose_format, print_rows};
+use anstyle::Style;
+use std::time::SystemTime;
+use swarm_template::{Formats, Header, Row};
+use swarm_types::Timestamp;
+use swarm_types::deploy::{FieldChange, ObjectAction, ObjectChange, Revision};
+
+const FORMATS: Formats = Formats {
+    table: "table {{.Revision}}\t{{.CreatedSince}}\t{{.CreatedBy}}\t{{.Outcome}}\t{{.Description}}",
+    raw: None,
+    raw_quiet: None,
+    quiet: "{{.Revision}}",
+};
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct HistoryArgs {
+    #[arg(long, value_name = "string", help = FORMAT_HELP)]
+    format: Option<String>,
+    #[arg(hide = true)]
+    names: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct DiffArgs {
+    #[arg(hide = true)]
+    words: Vec<String>,
+}
+
+/// `kind` is `stack` or `service`.
+pub(crate) async fn history(kind: &str, args: &HistoryArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let name = invocation.one_arg(&args.names)?;
+    let revisions: Vec<Revision> = cli.api.get(&format!("/swarm/{kind}s/{}/history", escape(name))).await?;
+    let now = Timestamp::from_system(SystemTime::now());
+    let header = Header::new([
+        ("Revision", "REVISION"),
+        ("CreatedAt", "CREATED AT"),
+        ("CreatedSince", "CREATED"),
+        ("CreatedBy", "CREATED BY"),
+        ("Outcome", "OUTCOME"),
+        ("Description", "DESCRIPTION"),
+    ]);
+    let rows = revisions.iter().map(|revision| {
+        Row::new("formatter.revisionContext")
+            .column("Revision", revision.number.to_string())
+            .column("CreatedAt", revision.created_at.to_string())
+            .column("CreatedSince", ago(revision.created_at, now))
+            .column("CreatedBy", if revision.created_by.is_empty() { "(automatic)" } else { &revision.created_by })
+            .column("Outcome", capitalized(revision.outcome.as_str()))
+            .column("Description", revision.description.as_str())
+    });
+    print_rows(&FORMATS, choose_format(args.format.as_deref(), "", false), false, &header, rows)
+}
+
+/// Compares the revisions `FROM` and `TO`. The manager chooses the missing ones: the newest, and the one before it.
+pub(crate) async fn diff(kind: &str, args: &DiffArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let Some((name, numbers)) = args.words.split_first().filter(|(_, numbers)| numbers.len() <= 2) else {
+        return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments"));
+    };
+    let mut query = Vec::new();
+    for (parameter, text) in ["from", "to"].into_iter().zip(numbers) {
+        let invalid = |_| CliError::new(format!("invalid revision {text:?}: expected a number of `swarm {kind} history {name}`"));
+        query.push(format!("{parameter}={}", text.parse::<u64>().map_err(invalid)?));
+    }
+    let changes: Vec<ObjectChange> = cli.api.get(&format!("/swarm/{kind}s/{}/diff?{}", escape(name), query.join("&"))).await?;
+    if changes.is_empty() { print_line("The revisions are equal.") } else { print_changes(&changes) }
+}
+
+pub(crate) fn print_changes(changes: &[ObjectChange]) -> CliResult {
+    let has_colors = stdout_has_colors();
+    changes.iter().flat_map(format_change).try_for_each(|(style, line)| {
+        // A value with a line end must not pass for further changes.
+        let line = escape_control(&line).replace('\n', "\\n");
+        print_raw(&format!("{}\n", color::paint(if has_colors { style } else { Style::new() }, &line)))
+    })
+}
+
+fn format_change(ObjectChange { kind, name, action, fields, effect, .. }: &ObjectChange) -> impl Iterator<Item = (Style, String)> {
+    let (style, mark) = match action {
+        ObjectAction::Create => (color::GOOD, '+'),
+        ObjectAction::Update => (color::WARNING, '~'),
+        ObjectAction::Remove => (color::ERROR, '-'),
+    };
+    let separator = if effect.is_empty() { "" } else { ": " };
+    std::iter::once((style.bold(), format!("{mark} {kind} {name}{separator}{effect}"))).chain(fields.iter().map(format_field))
+}
+
+fn format_field(FieldChange { path, old, new }: &FieldChange) -> (Style, String) {
+    let path = path.trim_start_matches("TaskTemplate.");
+    // Only its prefix tells a label of the containers from one of the service.
+    let path = path.strip_prefix("ContainerSpec.").filter(|rest| !rest.starts_with("Labels")).unwrap_or(path);
+    match (old, new) {
+        (Some(old), Some(new)) => (Style::new(), format!("    ~ {path}: {old} -> {new}")),
+        (None, Some(new)) => (color::GOOD, format!("    + {path}: {new}")),
+        (Some(old), None) => (color::ERROR, format!("    - {path}: {old}")),
+        (None, None) => (Style::new(), format!("    ~ {path}")),
+    }
+}
