@@ -200,6 +200,7 @@ fn kind(key: Key) -> Option<&'static str> {
         Key::Cluster
         | Key::Task(_)
         | Key::Spec(_)
+        | Key::PayloadVersion(_)
         | Key::Certificate(_)
         | Key::ServiceHistory(_)
         | Key::User(_)

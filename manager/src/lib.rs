@@ -23,6 +23,7 @@ pub mod loops;
 mod metrics;
 mod node_reports;
 pub mod node_streams;
+pub mod payload_loop;
 pub mod peer;
 pub mod planner_loop;
 mod proxy;

@@ -70,6 +70,8 @@ pub struct FakeState<H> {
     pub images_need_credentials: bool,
     /// The tasks whose secret and config files are missing, as after a reboot.
     pub lost_files: BTreeSet<TaskId>,
+    /// The files and the signal of the last reload of each task.
+    pub reloads: BTreeMap<TaskId, (Vec<TaskFile>, Option<String>)>,
     is_down: bool,
     events_tx: Option<broadcast::Sender<ContainerEvent>>,
 }
@@ -240,6 +242,18 @@ impl<H: Hooks> Executor for FakeEngine<H> {
 
     fn write_files<'a>(&'a self, task: TaskId, _files: &'a [TaskFile]) -> ExecutorFuture<'a, ()> {
         Box::pin(async move { self.connect().map(|mut state| state.lost_files.retain(|lost| *lost != task)) })
+    }
+
+    fn reload_files<'a>(
+        &'a self,
+        task: TaskId,
+        files: &'a [TaskFile],
+        signal: Option<(&'a ContainerId, &'a str)>,
+    ) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move {
+            self.connect()?.reloads.insert(task, (files.to_vec(), signal.map(|(_, signal)| signal.to_owned())));
+            Ok(())
+        })
     }
 
     fn remove_files(&self, task: TaskId) -> ExecutorFuture<'_, ()> {

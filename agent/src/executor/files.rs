@@ -4,7 +4,7 @@ use super::container_config::{NodeContext, TemplateContext};
 use std::sync::Arc;
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_template::{Function, FunctionError, Functions, Value};
-use swarm_types::{ConfigId, ContainerSpec, FileTarget, NodeId, Payload, PayloadSpec, SecretId};
+use swarm_types::{ContainerSpec, FileTarget, NodeId, Payload, PayloadSpec, PayloadVersionId};
 
 /// The base of relative secret targets.
 const SECRETS_DIR: &str = "/run/secrets";
@@ -48,30 +48,21 @@ pub fn task_files(
     node: &NodeContext,
     received: &PayloadCache,
 ) -> Result<Vec<TaskFile>, FilesError> {
-    let references = references(spec, received)?;
+    let references = references(spec, shared, received)?;
     let context = TemplateContext::new(task, shared, node_id, node);
     let functions = functions(spec, &references);
     let mounted = references.iter().filter_map(|reference| Some((reference, reference.file?)));
     mounted.map(|(reference, file)| task_file(reference, file, &context, &functions)).collect()
 }
 
-fn references<'a>(spec: &'a ContainerSpec, received: &'a PayloadCache) -> Result<Vec<Reference<'a>>, FilesError> {
-    let mut found = Vec::with_capacity(spec.secrets.len() + spec.configs.len());
-    for secret in &spec.secrets {
-        let kind = "secret";
-        let name = secret.secret_name.as_str();
-        let stored = SecretId::parse(&secret.secret_id).ok().and_then(|id| received.secrets.get(&id));
-        let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
-        found.push(Reference { kind, name, file: secret.file.as_ref(), spec: &stored.spec });
-    }
-    for config in &spec.configs {
-        let kind = "config";
-        let name = config.config_name.as_str();
-        let stored = ConfigId::parse(&config.config_id).ok().and_then(|id| received.configs.get(&id));
-        let stored = stored.ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })?;
-        found.push(Reference { kind, name, file: config.file.as_ref(), spec: &stored.spec });
-    }
-    Ok(found)
+fn references<'a>(spec: &'a ContainerSpec, shared: &SharedSpec, received: &'a PayloadCache) -> Result<Vec<Reference<'a>>, FilesError> {
+    let find = |kind, id: &str, name: &'a str, file| {
+        let spec = id.parse().ok().and_then(|id| received.get(PayloadVersionId::selected(id, &shared.payload_versions)));
+        spec.map(|spec| Reference { kind, name, file, spec }).ok_or_else(|| FilesError::NotReceived { kind, name: name.to_owned() })
+    };
+    let secrets = spec.secrets.iter().map(|secret| find("secret", &secret.secret_id, &secret.secret_name, secret.file.as_ref()));
+    let configs = spec.configs.iter().map(|config| find("config", &config.config_id, &config.config_name, config.file.as_ref()));
+    secrets.chain(configs).collect()
 }
 
 fn task_file(

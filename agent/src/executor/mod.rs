@@ -80,6 +80,16 @@ pub trait Executor: Send + Sync + 'static {
     /// Restores the files of an existing container.
     fn write_files<'a>(&'a self, task: TaskId, files: &'a [TaskFile]) -> ExecutorFuture<'a, ()>;
 
+    /// Overwrites the files that differ, and then sends `signal` to its container. A container that has not started needs none.
+    ///
+    /// Sends no signal for equal files, unless an earlier call wrote them and did not finish, even in another agent process.
+    fn reload_files<'a>(
+        &'a self,
+        task: TaskId,
+        files: &'a [TaskFile],
+        signal: Option<(&'a ContainerId, &'a str)>,
+    ) -> ExecutorFuture<'a, ()>;
+
     /// Succeeds if the task has no files.
     fn remove_files(&self, task: TaskId) -> ExecutorFuture<'_, ()>;
 

@@ -3,6 +3,8 @@
 //! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a create or a start, so the reconciler knows
 //! which containers exist.
 
+mod reload;
+
 use super::{
     record::TaskRecord,
     request_drain::wait_for_requests,
@@ -17,7 +19,7 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
-use swarm_types::{Backoff, NodeId, RegistryAuth, TaskId, TaskState, Timestamp, limits::truncate_status_text};
+use swarm_types::{Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
@@ -40,6 +42,8 @@ pub(super) struct Directive {
     pub(super) may_start: bool,
     /// Makes the actor exit after its current action.
     pub(super) halt: bool,
+    /// Replaces the task's first template. A reload changes the versions of its secrets and configs this way.
+    pub(super) spec: Option<Arc<SharedSpec>>,
 }
 
 #[derive(Debug)]
@@ -87,6 +91,8 @@ struct LoopState {
     has_restart_files: Option<bool>,
     /// A repeated stop does not extend the wait for open requests.
     first_stop_at: Option<Instant>,
+    /// The template whose reload this actor has finished.
+    reloaded: Option<SpecId>,
 }
 
 #[derive(PartialEq)]
@@ -108,11 +114,15 @@ impl Actor {
             pull_failure: None,
             has_restart_files: None,
             first_stop_at: None,
+            reloaded: None,
         };
         loop {
             let directive = self.directives.borrow_and_update().clone();
             if directive.halt || self.directives.has_changed().is_err() {
                 return;
+            }
+            if let Some(((_, spec), assigned)) = self.template.as_mut().zip(directive.spec) {
+                *spec = assigned;
             }
             if self.record.catch_up(directive.recorded) {
                 self.report_record().await;
@@ -131,6 +141,7 @@ impl Actor {
                 has_assignment,
             };
             match step(&self.record, &input) {
+                Action::Wait if self.is_reload_due(&progress) => self.reload(&mut progress).await,
                 Action::Wait => {
                     self.sync_restart_files(&mut progress).await;
                     self.wait_for_change(has_assignment).await;
@@ -243,6 +254,7 @@ impl Actor {
 
     async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
         self.ensure_files().await?;
+        self.reload_before_start().await?;
         let started = self.context.executor.start(self.id, &id).await;
         self.observed = Observation::Stale;
         started.map_err(|error| match error {

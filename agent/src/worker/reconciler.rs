@@ -337,6 +337,9 @@ impl Reconciler {
             };
             let desired = task.desired_state;
             let recorded = task.recorded_state;
+            if let Some(entry) = self.tasks.get(&id) {
+                entry.directives.send_modify(|directive| directive.spec = self.view.specs.get(&task.spec).cloned());
+            }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
         let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
@@ -366,7 +369,7 @@ impl Reconciler {
     }
 
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
-        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false };
+        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false, spec: None };
         let (directives, _) = watch::channel(directive);
         let entry =
             TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };

@@ -43,6 +43,7 @@ pub fn new_service_with(
         created_at: now,
         updated_at: now,
         endpoint: endpoint_of(&spec),
+        newest_payload_versions: payload_versions.clone(),
         current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions },
         previous: None,
         update: None,
@@ -88,6 +89,7 @@ pub fn update_service_with(
     updated.spec_version = Version::default();
     updated.updated_at = now;
     updated.endpoint = endpoint_after(&service.endpoint, &spec);
+    raise_newest_versions(&mut updated.newest_payload_versions, &payload_versions, &spec);
     let registry_auth = service.current.registry_auth.clone();
     updated.previous =
         Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth, payload_versions }));
@@ -96,6 +98,18 @@ pub fn update_service_with(
     updated.job = next_iteration(&updated, now);
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
+}
+
+/// Beyond this number a service forgets the secrets and configs that it no longer uses. Until then a rollback to them keeps its versions.
+const NEWEST_VERSIONS_MAX: usize = 100;
+
+fn raise_newest_versions(newest: &mut PayloadVersions, versions: &PayloadVersions, spec: &ServiceSpec) {
+    if newest.len() > NEWEST_VERSIONS_MAX {
+        *newest = spec.task_template.payload_ids().filter_map(|id| newest.remove_entry(id.as_str())).collect();
+    }
+    for (id, number) in versions {
+        newest.entry(id.clone()).and_modify(|newest| *newest = (*newest).max(*number)).or_insert(*number);
+    }
 }
 
 /// Replaces the registry credentials of the service that `changes` store.

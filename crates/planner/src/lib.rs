@@ -26,6 +26,7 @@ mod scheduler;
 // Changes and queries for the API and the dispatcher.
 mod attachments;
 mod commands;
+mod payloads;
 mod revisions;
 mod service_status;
 mod task_reports;
@@ -50,6 +51,9 @@ pub use commands::{
 };
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::{insert_defaults, normalized};
+pub use payloads::{
+    PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,
+};
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable};

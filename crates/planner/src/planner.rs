@@ -132,6 +132,7 @@ impl Planner {
                 (
                     Key::Secret(_)
                     | Key::Config(_)
+                    | Key::PayloadVersion(_)
                     | Key::Certificate(_)
                     | Key::ServiceHistory(_)
                     | Key::User(_)

@@ -3,7 +3,7 @@
 use crate::{allocator::addresses::template_needs_ingress, defaults::normalized, template::Template};
 use std::sync::Arc;
 use swarm_state::{State, Task};
-use swarm_types::{EndpointMode, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount};
+use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount};
 
 /// Whether an update would keep the task. The tasks of a deleted service are not up to date.
 #[must_use]
@@ -51,6 +51,9 @@ impl SpecDiff {
         }
         // A task gets its socket and its rights at its start.
         if ServiceAccount::rights(&old.service_labels) != ServiceAccount::rights(&new.service_labels) {
+            return Self::Different;
+        }
+        if old.payload_versions != new.payload_versions && Extensions::parse(&new.service_labels).0.reload_signal.is_none() {
             return Self::Different;
         }
         if old.template == new.template {

@@ -3,18 +3,29 @@
 
 use crate::PayloadDelta;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_types::{Config, ConfigId, RegistryAuth, Secret, SecretId, SpecId};
+use swarm_types::{Config, ConfigId, PayloadSpec, PayloadVersionId, RegistryAuth, Secret, SecretId, SpecId};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PayloadCache {
     pub secrets: BTreeMap<SecretId, Arc<Secret>>,
     pub configs: BTreeMap<ConfigId, Arc<Config>>,
+    /// The versions after the first.
+    pub versions: BTreeMap<PayloadVersionId, Arc<PayloadSpec>>,
     pub registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
     /// Whether a complete assignment has arrived. From then on, a template that is missing from `registry_auths` has no credentials.
     pub complete: bool,
 }
 
 impl PayloadCache {
+    #[must_use]
+    pub fn get(&self, id: PayloadVersionId) -> Option<&PayloadSpec> {
+        if id.number != 1 {
+            return self.versions.get(&id).map(Arc::as_ref);
+        }
+        let secret = self.secrets.get(&id.payload.into()).map(|secret| &secret.spec);
+        secret.or_else(|| self.configs.get(&id.payload.into()).map(|config| &config.spec))
+    }
+
     /// A complete delta replaces the cache. Returns whether the cache changed.
     pub fn apply(&mut self, complete: bool, delta: PayloadDelta) -> bool {
         let before = self.clone();
@@ -30,6 +41,10 @@ impl PayloadCache {
         for id in &delta.registry_auths_removed {
             self.registry_auths.remove(id);
         }
+        for id in &delta.versions_removed {
+            self.versions.remove(id);
+        }
+        self.versions.extend(delta.versions);
         self.registry_auths.extend(delta.registry_auths);
         self.secrets.extend(delta.secrets.into_iter().map(|secret| (secret.id, secret)));
         self.configs.extend(delta.configs.into_iter().map(|config| (config.id, config)));
@@ -61,7 +76,12 @@ impl PayloadDelta {
             let part = part_for(config.spec.data.bytes().len(), &mut parts);
             parts[part].configs.push(config);
         }
+        for (id, spec) in std::mem::take(&mut self.versions) {
+            let part = part_for(spec.data.bytes().len(), &mut parts);
+            parts[part].versions.push((id, spec));
+        }
         let first = parts.remove(0);
+        self.versions = first.versions;
         (self.secrets, self.configs) = (first.secrets, first.configs);
         parts
     }

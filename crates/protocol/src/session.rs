@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 pub use swarm_types::SharedSpec;
 use swarm_types::{
-    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, RegistryAuth, RemoteManager, Role, Secret,
-    SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId,
+    RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
@@ -249,10 +249,16 @@ impl Assignment {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PayloadDelta {
+    /// `secrets` and `configs` carry version 1.
     pub secrets: Vec<Arc<Secret>>,
     pub configs: Vec<Arc<Config>>,
     pub secrets_removed: Vec<SecretId>,
     pub configs_removed: Vec<ConfigId>,
+    /// The later versions of both kinds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<(PayloadVersionId, Arc<PayloadSpec>)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions_removed: Vec<PayloadVersionId>,
     pub registry_auths: Vec<(SpecId, Arc<RegistryAuth>)>,
     pub registry_auths_removed: Vec<SpecId>,
 }

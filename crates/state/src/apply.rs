@@ -154,6 +154,7 @@ impl State {
             Object::StackPolicy(policy) => require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy)),
             Object::Cluster(_)
             | Object::Node(_)
+            | Object::PayloadVersion(_)
             | Object::Spec(_)
             | Object::ServiceHistory(_)
             | Object::BrowserSession(_)
@@ -213,6 +214,7 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::Network(network) => Arc::make_mut(network).version = version,
         Object::Secret(secret) => Arc::make_mut(secret).version = version,
         Object::Config(config) => Arc::make_mut(config).version = version,
+        Object::PayloadVersion(stored) => Arc::make_mut(stored).version = version,
         Object::Certificate(certificate) => Arc::make_mut(certificate).version = version,
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::Stack(stack) => Arc::make_mut(stack).version = version,

@@ -1,11 +1,13 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
-use crate::{BrowserSession, Certificate, Cluster, Network, Node, Service, ServiceHistory, Stack, StackRevision, Task, User};
+use crate::{
+    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, Service, ServiceHistory, Stack, StackRevision, Task, User,
+};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId,
-    SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version,
+    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId, PortProtocol, Release, Secret, SecretId,
+    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -51,6 +53,7 @@ pub enum Object {
     Network(Arc<Network>),
     Secret(Arc<Secret>),
     Config(Arc<Config>),
+    PayloadVersion(Arc<PayloadVersion>),
     Certificate(Arc<Certificate>),
     User(Arc<User>),
     BrowserSession(Arc<BrowserSession>),
@@ -73,6 +76,7 @@ pub enum Key {
     Network(NetworkId),
     Secret(SecretId),
     Config(ConfigId),
+    PayloadVersion(PayloadVersionId),
     Certificate(CertificateId),
     User(UserId),
     BrowserSession(BrowserSessionId),
@@ -98,6 +102,7 @@ pub enum Table {
     StackPolicies,
     AuditLog,
     BrowserSessions,
+    PayloadVersions,
     Stacks,
 }
 
@@ -148,6 +153,7 @@ impl Object {
             Self::Network(n) => Key::Network(n.id),
             Self::Secret(s) => Key::Secret(s.id),
             Self::Config(c) => Key::Config(c.id),
+            Self::PayloadVersion(v) => Key::PayloadVersion(v.id),
             Self::Certificate(c) => Key::Certificate(c.id),
             Self::User(u) => Key::User(u.api.id),
             Self::BrowserSession(s) => Key::BrowserSession(s.id),
@@ -169,6 +175,7 @@ impl Object {
             Self::Network(n) => n.version,
             Self::Secret(s) => s.version,
             Self::Config(c) => c.version,
+            Self::PayloadVersion(v) => v.version,
             Self::Certificate(c) => c.version,
             Self::User(u) => u.api.version,
             Self::BrowserSession(s) => s.version,
@@ -218,6 +225,7 @@ impl Key {
             Self::Network(_) => Table::Networks,
             Self::Secret(_) => Table::Secrets,
             Self::Config(_) => Table::Configs,
+            Self::PayloadVersion(_) => Table::PayloadVersions,
             Self::Certificate(_) => Table::Certificates,
             Self::User(_) => Table::Users,
             Self::BrowserSession(_) => Table::BrowserSessions,
@@ -240,6 +248,7 @@ impl Table {
             | Self::Networks
             | Self::Secrets
             | Self::Configs
+            | Self::PayloadVersions
             | Self::Certificates
             | Self::Users
             | Self::BrowserSessions

@@ -228,6 +228,9 @@ pub struct Service {
     pub updated_by: String,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub revision: crate::RevisionOrigin,
+    /// The highest version of each secret and config that the service has had. It follows only a higher one, so a rollback lasts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub newest_payload_versions: swarm_types::deploy::PayloadVersions,
 }
 
 impl Service {

@@ -3,13 +3,14 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    AccessTables, Certificate, Cluster, Key, Network, Node, Object, Service, StackTables, Table, Task, TaskClass, claims,
-    named_table::NamedTable, payload_table::PayloadTable, task_table::TaskTable,
+    AccessTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task, TaskClass,
+    VersionContent, claims, named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
 use swarm_types::{
-    Config, ConfigId, Labels, NetworkId, NodeId, PortProtocol, Release, Secret, SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
+    Config, ConfigId, Labels, NetworkId, NodeId, Payload, PayloadId, PayloadSpec, PayloadVersionId, PortProtocol, Release, Secret,
+    SecretId, ServiceId, SharedSpec, SpecId, TaskId, Version,
 };
 
 /// The replicated state at one log index. A clone costs a few reference counts.
@@ -28,6 +29,7 @@ pub struct State {
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
     pub(crate) secrets: PayloadTable<SecretId>,
     pub(crate) configs: PayloadTable<ConfigId>,
+    pub(crate) payload_versions: OrdMap<PayloadVersionId, Arc<PayloadVersion>>,
     pub(crate) networks: NamedTable<Network>,
     pub(crate) certificates: NamedTable<Certificate>,
     pub(crate) access: AccessTables,
@@ -255,6 +257,39 @@ impl State {
         self.configs.rows.values()
     }
 
+    /// Returns the spec of a secret or config, with the data of its current version.
+    #[must_use]
+    pub fn payload(&self, id: PayloadId) -> Option<&PayloadSpec> {
+        self.secret(id.into()).map(|secret| &secret.spec).or_else(|| self.config(id.into()).map(|config| &config.spec))
+    }
+
+    /// Omits the secrets and configs whose data has never changed.
+    pub fn payload_versions(&self) -> impl Iterator<Item = &Arc<PayloadVersion>> {
+        self.payload_versions.values()
+    }
+
+    /// Returns the versions in ascending order, or none if the data has never changed.
+    pub fn versions_of_payload(&self, payload: PayloadId) -> impl DoubleEndedIterator<Item = &Arc<PayloadVersion>> {
+        let [first, last] = [0, u64::MAX].map(|number| PayloadVersionId { payload, number });
+        self.payload_versions.range(first..=last).map(|(_, version)| version)
+    }
+
+    #[must_use]
+    pub fn current_payload_version(&self, id: PayloadId) -> u64 {
+        self.versions_of_payload(id)
+            .find(|stored| matches!(stored.content, VersionContent::Current(_)))
+            .map_or(1, |stored| stored.id.number)
+    }
+
+    #[must_use]
+    pub fn payload_data(&self, payload: PayloadId, number: u64) -> Option<&Payload> {
+        let current = &self.payload(payload)?.data;
+        match self.payload_versions.get(&PayloadVersionId { payload, number }).map(|stored| &stored.content) {
+            Some(VersionContent::Stored(data)) => Some(data),
+            _ => (number == self.current_payload_version(payload)).then_some(current),
+        }
+    }
+
     #[must_use]
     pub fn certificate_named(&self, name: &str) -> Option<&Arc<Certificate>> {
         self.certificates.named(name)
@@ -301,6 +336,7 @@ impl State {
             Key::Network(id) => self.networks.get(&id).cloned().map(Object::Network),
             Key::Secret(id) => self.secrets.rows.get(&id).cloned().map(Object::Secret),
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
+            Key::PayloadVersion(id) => self.payload_versions.get(&id).cloned().map(Object::PayloadVersion),
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.get(&id).cloned().map(Object::BrowserSession),
@@ -338,6 +374,7 @@ impl State {
             Object::Network(new) => self.networks.insert(new).map(Object::Network),
             Object::Secret(new) => self.secrets.insert(new).map(Object::Secret),
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
+            Object::PayloadVersion(new) => self.payload_versions.insert(new.id, new).map(Object::PayloadVersion),
             Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
             Object::User(new) => self.access.users.insert(new).map(Object::User),
             Object::BrowserSession(new) => self.access.sessions.insert(new.id, new).map(Object::BrowserSession),
@@ -396,6 +433,7 @@ impl State {
             Key::Network(id) => self.networks.remove(&id).map(Object::Network),
             Key::Secret(id) => self.secrets.remove(id).map(Object::Secret),
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
+            Key::PayloadVersion(id) => self.payload_versions.remove(&id).map(Object::PayloadVersion),
             Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),

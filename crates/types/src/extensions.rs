@@ -7,6 +7,13 @@ use crate::{
     access::{API_LABEL, ServiceAccount},
 };
 
+/// Names the signal that follows a new version of a secret or config. The tasks then keep running.
+pub const RELOAD_LABEL: &str = "swarm.reload";
+/// Keeps the versions of a service's secrets and configs until its value changes.
+pub const PIN_LABEL: &str = "swarm.pin";
+/// Omits the signals whose purpose is to end or to suspend a process.
+const RELOAD_SIGNALS: [&str; 9] = ["HUP", "USR1", "USR2", "INT", "QUIT", "ALRM", "CONT", "URG", "WINCH"];
+
 /// The settings in the labels of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extensions {
@@ -14,6 +21,8 @@ pub struct Extensions {
     pub min_release: Option<Release>,
     /// The rights of the socket that each task gets.
     pub service_account: Option<ServiceAccount>,
+    /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
+    pub reload_signal: Option<&'static str>,
 }
 
 struct Label {
@@ -39,6 +48,17 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "viewer, operator or deployer, optionally followed by :cluster",
         parse: |extensions, value| ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account)),
+    },
+    Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: RELOAD_LABEL,
+        since: Release::FIRST,
+        expected: "HUP, USR1, USR2, INT, QUIT, ALRM, CONT, URG or WINCH",
+        parse: |extensions, value| {
+            let value = value.to_ascii_uppercase();
+            let name = value.strip_prefix("SIG").unwrap_or(&value);
+            RELOAD_SIGNALS.into_iter().find(|signal| *signal == name).map(|signal| extensions.reload_signal = Some(signal))
+        },
     },
     route_label(ROUTE_LABEL),
     route_label("swarm.route.middlewares"),

@@ -115,6 +115,8 @@ id!(/// A secret.
     SecretId);
 id!(/// A config.
     ConfigId);
+id!(/// A secret or a config.
+    PayloadId);
 id!(/// The certificates of one name of the reverse proxy.
     CertificateId);
 id!(/// A user of the API port.
@@ -146,6 +148,30 @@ pub trait IdSource {
 impl<F: FnMut() -> [u8; 16]> IdSource for F {
     fn random(&mut self) -> [u8; 16] {
         self()
+    }
+}
+
+impl From<SecretId> for PayloadId {
+    fn from(id: SecretId) -> Self {
+        Self(id.0)
+    }
+}
+
+impl From<ConfigId> for PayloadId {
+    fn from(id: ConfigId) -> Self {
+        Self(id.0)
+    }
+}
+
+impl From<PayloadId> for SecretId {
+    fn from(id: PayloadId) -> Self {
+        Self(id.0)
+    }
+}
+
+impl From<PayloadId> for ConfigId {
+    fn from(id: PayloadId) -> Self {
+        Self(id.0)
     }
 }
 

@@ -34,7 +34,7 @@ pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
-pub use extensions::{Extensions, MalformedLabel};
+pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;

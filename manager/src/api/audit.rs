@@ -99,6 +99,7 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_)
         | Key::Spec(_)
+        | Key::PayloadVersion(_)
         | Key::Certificate(_)
         | Key::ServiceHistory(_)
         | Key::BrowserSession(_)
@@ -147,6 +148,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         Object::Cluster(_)
         | Object::Task(_)
         | Object::Spec(_)
+        | Object::PayloadVersion(_)
         | Object::Certificate(_)
         | Object::ServiceHistory(_)
         | Object::BrowserSession(_)

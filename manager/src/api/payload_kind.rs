@@ -3,10 +3,10 @@
 use serde::Serialize;
 use std::{fmt, sync::Arc};
 use swarm_state::{Object, State};
-use swarm_types::{Config, ConfigId, ContainerSpec, PayloadObject, Secret, SecretId, access::GrantKind};
+use swarm_types::{Config, ConfigId, ContainerSpec, PayloadId, PayloadObject, Secret, SecretId, access::GrantKind};
 
 /// Implemented by the id types of secrets and configs.
-pub(super) trait PayloadKind: Copy + Ord + Serialize + fmt::Display + 'static {
+pub(super) trait PayloadKind: Copy + Ord + Into<PayloadId> + Serialize + fmt::Display + 'static {
     /// The noun in error messages.
     const NOUN: &'static str;
     /// Lets another stack use the object.

@@ -215,6 +215,8 @@ pub enum ApiError {
     PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
     #[error("only updates to Labels are allowed")]
     OnlyLabels,
+    #[error("the template driver of a {0} cannot change; use a new name")]
+    TemplatingChange(&'static str),
     #[error("a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}")]
     CertificateSecret(swarm_pki::InvalidServerCertificate),
     #[error("invalid {0} version")]
@@ -356,6 +358,7 @@ impl ApiError {
             | Self::Payload(_)
             | Self::PayloadInUse { .. }
             | Self::OnlyLabels
+            | Self::TemplatingChange(_)
             | Self::CertificateSecret(_) => WireFormat::Rpc(InvalidArgument),
             Self::Invalid(_) | Self::Label(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => {
                 WireFormat::Rpc(InvalidArgument)

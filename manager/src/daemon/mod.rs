@@ -190,6 +190,7 @@ async fn start(
                 loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
                 loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
+                loops.spawn("versions of secrets and configs", crate::payload_loop::run(store.clone()));
                 loops.spawn("usage reports", collect_usage);
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());

@@ -6,17 +6,21 @@
 //! The engine mounts the source of a bind again for `--volumes-from` and `docker cp`, which would reveal the contents. The sources
 //! therefore lead through a symbolic link, which points at the contents only while the agent starts the task's container. At other times
 //! it points at *stand-ins*. They are sockets, so that a program fails to open them instead of running with an empty password.
+//!
+//! A reload overwrites the contents in place, because a bind mount of a file does not show a rename. It leaves the link alone, and opens
+//! only paths in the task's directory, which no container can change.
 
 use super::super::{ExecutorError, TaskFile};
 use bollard::models::{Mount, MountType};
 use nix::{
+    fcntl::OFlag,
     sys::stat::{Mode, SFlag, mknod},
     unistd::{Gid, Uid, chown},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
+    os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -29,6 +33,8 @@ const TEMP_EXTENSION: &str = "new";
 const CONTENTS: &str = "contents";
 const STAND_INS: &str = "stand-ins";
 const LINK: &str = "current";
+/// Exists from the first write of a reload until its signal.
+const SIGNAL_DUE: &str = "signal-due";
 
 #[derive(Debug, Clone)]
 pub(crate) struct TaskFiles {
@@ -130,6 +136,19 @@ impl TaskFiles {
         Ok(())
     }
 
+    /// Overwrites the files whose contents differ. Returns whether any has changed since the last [`Self::confirm_signal`].
+    pub(super) async fn overwrite(&self, task: TaskId, files: &[TaskFile]) -> Result<bool, ExecutorError> {
+        let files = files.to_vec();
+        let writing = move |root: &Path, _: &mut BTreeSet<TaskId>| overwrite_all(&root.join(task.as_str()), &files);
+        self.with_lock("could not overwrite the files of a task", writing).await
+    }
+
+    pub(super) async fn confirm_signal(&self, task: TaskId) -> Result<(), ExecutorError> {
+        let removing =
+            move |root: &Path, _: &mut BTreeSet<TaskId>| ignore_not_found(fs::remove_file(root.join(task.as_str()).join(SIGNAL_DUE)));
+        self.with_lock("could not record the signal to a task", removing).await.map(drop)
+    }
+
     pub(super) async fn has(&self, task: TaskId) -> Result<bool, ExecutorError> {
         let checking = move |root: &Path, _: &mut BTreeSet<TaskId>| root.join(task.as_str()).try_exists();
         self.with_lock("could not check the files of a task", checking).await
@@ -215,7 +234,7 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Start
     fs::DirBuilder::new().mode(0o700).create(&unfinished)?;
     fs::create_dir(unfinished.join(CONTENTS))?;
     fs::create_dir(unfinished.join(STAND_INS))?;
-    for (number, file) in files.iter().enumerate() {
+    for (number, file) in number_files(files) {
         write_one(&unfinished.join(CONTENTS).join(number.to_string()), file)?;
         mknod(&unfinished.join(STAND_INS).join(number.to_string()), SFlag::S_IFSOCK, Mode::empty(), 0)?;
     }
@@ -224,7 +243,45 @@ fn write_all(root: &Path, task: TaskId, files: &[TaskFile], starts: &Mutex<Start
     symlink(starts.link_target(task), unfinished.join(LINK))?;
     remove_directory(&directory)?;
     fs::rename(&unfinished, &directory)?;
-    Ok(files.iter().enumerate().map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file)).collect())
+    Ok(number_files(files).map(|(number, file)| mount(&directory.join(LINK).join(number.to_string()), file)).collect())
+}
+
+/// Numbers the files by their targets, because the template of a reload may list them in another order.
+fn number_files(files: &[TaskFile]) -> impl Iterator<Item = (usize, &TaskFile)> {
+    let mut sorted: Vec<_> = files.iter().enumerate().map(|(index, file)| (&file.target, index)).collect();
+    sorted.sort_unstable();
+    files.iter().enumerate().map(move |(index, file)| (sorted.partition_point(|other| *other < (&file.target, index)), file))
+}
+
+fn overwrite_all(directory: &Path, files: &[TaskFile]) -> io::Result<bool> {
+    // A container that holds a lease on its file must not block the files of all tasks.
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
+    let mut changed = Vec::new();
+    for (number, file) in number_files(files) {
+        let path = directory.join(CONTENTS).join(number.to_string());
+        let contents = file.contents.bytes();
+        if !has_contents(&fs::OpenOptions::new().read(true).custom_flags(flags).open(&path)?, contents)? {
+            changed.push((fs::OpenOptions::new().write(true).custom_flags(flags).open(&path)?, contents));
+        }
+    }
+    if !changed.is_empty() {
+        fs::File::create(directory.join(SIGNAL_DUE))?;
+    }
+    for (opened, contents) in changed {
+        // The length comes last, so that a reader never finds an empty password.
+        opened.write_all_at(contents, 0)?;
+        opened.set_len(contents.len() as u64)?;
+    }
+    directory.join(SIGNAL_DUE).try_exists()
+}
+
+fn has_contents(opened: &fs::File, contents: &[u8]) -> io::Result<bool> {
+    if opened.metadata()?.len() != contents.len() as u64 {
+        return Ok(false);
+    }
+    let mut stored = vec![0; contents.len()];
+    opened.read_exact_at(&mut stored, 0)?;
+    Ok(stored == contents)
 }
 
 fn write_one(path: &Path, file: &TaskFile) -> io::Result<()> {
@@ -261,6 +318,28 @@ mod tests {
 
     fn has_directory(files: &TaskFiles, task: TaskId) -> bool {
         files.root.join(task.as_str()).exists()
+    }
+
+    #[tokio::test]
+    async fn a_reload_writes_in_place_and_its_signal_stays_due_after_a_restart() {
+        if !Uid::effective().is_root() {
+            return; // Mounting requires root.
+        }
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = TaskFiles::new(dir.path().join("files"));
+        let old = [file("/b", 5, 0o400), file("/a", 5, 0o400)];
+        let source = files.write(task(1), &old).await.expect("written").remove(0).source.expect("a source");
+        let mounted = files.reveal_during(task(1), async { fs::File::open(&source) }).await.expect("revealed").expect("opened");
+        assert!(!files.overwrite(task(1), &old).await.expect("compared"));
+        let new = [old[1].clone(), TaskFile { contents: b"new".to_vec().into(), ..old[0].clone() }];
+        assert!(files.overwrite(task(1), &new).await.expect("written"));
+        assert_eq!(io::read_to_string(mounted).expect("readable"), "new");
+        assert!(fs::read(&source).is_err());
+        let later = TaskFiles::new(files.root.clone());
+        assert!(later.overwrite(task(1), &new).await.expect("compared"));
+        later.confirm_signal(task(1)).await.expect("recorded");
+        assert!(!later.overwrite(task(1), &new).await.expect("compared"));
+        later.clear().await.expect("cleared");
     }
 
     #[tokio::test]

@@ -42,8 +42,8 @@ use bollard::{
     errors::Error as BollardError,
     models::{ContainerCreateBody, ContainerCreateResponse, ContainerSummary, EventMessage, Mount},
     query_parameters::{
-        CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
+        RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
 use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
@@ -385,6 +385,26 @@ impl Executor for DockerExecutor {
                 Some(directory) => directory.restore(task, files).await,
                 None => Ok(()),
             }
+        })
+    }
+
+    fn reload_files<'a>(
+        &'a self,
+        task: TaskId,
+        files: &'a [TaskFile],
+        signal: Option<(&'a ContainerId, &'a str)>,
+    ) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(directory) = &self.files else { return Ok(()) };
+            if directory.overwrite(task, files).await?
+                && let Some((id, signal)) = signal
+            {
+                let engine = self.client.engine().await?;
+                let options = KillContainerOptionsBuilder::new().signal(signal).build();
+                self.ignore_not_found(&engine, engine.docker().kill_container(id.as_str(), Some(options)).await)?;
+                tracing::info!(%task, signal, "reloaded the secrets and configs of a task");
+            }
+            directory.confirm_signal(task).await
         })
     }
 

@@ -1,7 +1,9 @@
 //! Tests the paths, owners and templates of secret and config files.
 
 use super::*;
-use swarm_types::{ConfigReference, Driver, PayloadObject, SecretReference, ServiceId, SpecId, TaskId, Timestamp, Version};
+use swarm_types::{
+    ConfigId, ConfigReference, Driver, PayloadObject, SecretId, SecretReference, ServiceId, SpecId, TaskId, Timestamp, Version,
+};
 
 fn task() -> AssignedTask {
     swarm_fixtures::assigned_task(TaskId::from_random([1; 16]), SpecId::from_random([2; 16]), 3)
@@ -78,7 +80,7 @@ fn an_invalid_reference_differs_from_a_missing_payload() {
         secrets: vec![SecretReference { secret_id: SecretId::from_random([9; 16]).to_string(), secret_name: "late".into(), file: None }],
         ..ContainerSpec::default()
     };
-    let awaited = references(&spec, &PayloadCache::default()).err();
+    let awaited = references(&spec, &swarm_fixtures::spec(task().spec), &PayloadCache::default()).err();
     assert_eq!(awaited, Some(FilesError::NotReceived { kind: "secret", name: "late".into() }));
 }
 

@@ -3,7 +3,7 @@
 use super::checker::{Checker, Origin, Risk};
 use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
-    CERTIFICATE_LABEL, Labels, STACK_LABEL,
+    CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
 };
 
@@ -38,6 +38,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
+            (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             _ => match routes.check_label(name, value) {
                 Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),

@@ -117,6 +117,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     };
     let router = server::router(&handlers);
     tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
+    tokio::spawn(swarm_manager::payload_loop::run(store.clone()));
     tokio::spawn(planner_loop::run(store.clone(), planner_loop::PlannerMetrics::default()));
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));

@@ -10,6 +10,7 @@ mod handover;
 mod job;
 pub(crate) mod orphans;
 mod reaper;
+mod reload;
 mod replicated;
 mod restart;
 mod service_pass;
@@ -40,6 +41,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
         if pass.is_full() {
             return Progress::Partial;
         }
+        reload::reload_slot(&mut pass, *key);
         if is_global { global::reconcile_slot(&mut pass, *key) } else { replicated::reconcile_slot(&mut pass, *key) }
     }
     let scaled = if is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };

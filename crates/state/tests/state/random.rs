@@ -33,6 +33,9 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         7 => Key::Spec(id(which)),
         8 => Key::Network(id(which)),
         9 | 10 => Key::Secret(id(which)),
+        11 if detail % 2 == 0 => {
+            Key::PayloadVersion(swarm_types::PayloadVersionId { payload: id::<swarm_types::ConfigId>(1).into(), number: which.into() })
+        }
         11 => Key::Config(id(which)),
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
         13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
@@ -75,6 +78,10 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         }
         Key::Task(task_id) => Object::Task(Arc::new(changed_task(state, task_id, seed, template, version))),
         Key::Spec(_) => Object::Spec(Arc::new(spec(which, "web"))),
+        Key::PayloadVersion(id) => {
+            let content = swarm_state::VersionContent::Stored(vec![detail].into());
+            Object::PayloadVersion(Arc::new(swarm_state::PayloadVersion { id, version, content }))
+        }
         Key::Secret(_) => {
             let secret = payload(which, NAMES[usize::from(detail % 4)]);
             Object::Secret(Arc::new(Secret { version, ..secret }))
@@ -253,7 +260,7 @@ proptest! {
             }
         }
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
-        let objects = objects + state.certificates().count() + state.access().policies().count();
+        let objects = objects + state.certificates().count() + state.payload_versions().count() + state.access().policies().count();
         prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }
 

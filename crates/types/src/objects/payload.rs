@@ -1,6 +1,6 @@
 //! Defines secrets and configs: named data that containers get as files. They differ only in that the API hides a secret's data.
 
-use crate::{ConfigId, Driver, Labels, SecretId, Timestamp, Version};
+use crate::{ConfigId, Driver, Labels, PayloadId, SecretId, TaskSpec, Timestamp, Version, deploy::PayloadVersions};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::fmt;
@@ -69,7 +69,6 @@ pub struct PayloadSpec {
     /// Unique among its kind, ignoring case.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// The only field that an update may change.
     pub labels: Labels,
     /// The API never returns the data of a secret.
     #[serde(skip_serializing_if = "Payload::is_empty")]
@@ -97,6 +96,36 @@ pub struct PayloadObject<Id> {
 pub type Secret = PayloadObject<SecretId>;
 
 pub type Config = PayloadObject<ConfigId>;
+
+/// Identifies one version of the data of a secret or config.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PayloadVersionId {
+    pub payload: PayloadId,
+    /// Counts from 1.
+    pub number: u64,
+}
+
+impl PayloadVersionId {
+    /// Returns the version that `versions` selects.
+    #[must_use]
+    pub fn selected(payload: PayloadId, versions: &PayloadVersions) -> Self {
+        Self { payload, number: versions.get(payload.as_str()).copied().unwrap_or(1) }
+    }
+}
+
+impl TaskSpec {
+    /// Returns the version that `versions` selects for each reference to a secret or config.
+    pub fn payloads(&self, versions: &PayloadVersions) -> impl Iterator<Item = PayloadVersionId> {
+        self.payload_ids().map(move |id| PayloadVersionId::selected(id, versions))
+    }
+
+    /// Returns the id of each reference to a secret or config.
+    pub fn payload_ids(&self) -> impl Iterator<Item = PayloadId> {
+        let secrets = self.container_spec.iter().flat_map(|container| &container.secrets).map(|secret| &secret.secret_id);
+        let configs = self.container_spec.iter().flat_map(|container| &container.configs).map(|config| &config.config_id);
+        secrets.chain(configs).filter_map(|id| PayloadId::parse(id).ok())
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -5,7 +5,8 @@ use crate::api::{
     ApiError, Context, commit::WritePlan, payload_kind::PayloadKind, request::ApiRequest, resolve, status::ApiResult, unsupported,
 };
 use std::{marker::PhantomData, sync::Arc};
-use swarm_access::{Admission, View};
+use swarm_access::{Admission, View, check_new_payload_data, check_version_space};
+use swarm_planner::replace_payload_data;
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
@@ -55,10 +56,12 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
     }
 }
 
-/// An update may change only the labels.
+/// An update may change the labels and the data. New data becomes the current version.
 pub(in crate::api) struct UpdatePayload<K> {
     spec: PayloadSpec,
     version: Version,
+    /// Whether the client says that it will not update the services of the stack itself.
+    follows_now: bool,
     kind: PhantomData<K>,
 }
 
@@ -68,11 +71,18 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec = request.json()?;
         let version = request.query.version(K::NOUN).map_err(|_| ApiError::PayloadVersion(K::NOUN))?;
-        Ok(Self { spec, version, kind: PhantomData })
+        Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, kind: PhantomData })
     }
 
     fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
         Ok(self)
+    }
+}
+
+impl<K> UpdatePayload<K> {
+    /// Clients send back the spec that they read, which has no data for a secret.
+    fn new_data(&self, stored: &PayloadSpec) -> Option<&Payload> {
+        Some(&self.spec.data).filter(|data| !data.is_empty() && **data != stored.data)
     }
 }
 
@@ -82,25 +92,47 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let object = resolve::payload::<K>(view, target)?;
+        // This refuses a granted object before any comparison, so only a client that can mount the data learns whether it is equal.
         if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))? {
-            admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &object.spec.data)?)?;
+            let new_data = self.new_data(&object.spec);
+            let hosts = check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
+            admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
+            if new_data.is_some() {
+                check_new_payload_data(view, object.id.into())?;
+                check_version_space(view, object.id.into())?;
+            }
         }
         Ok(PayloadObject::clone(object))
     }
 
     fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
-        // Clients send back the spec that they read, which has no data for a secret.
-        if self.spec.name != object.spec.name || (!self.spec.data.is_empty() && self.spec.data != object.spec.data) {
+        if self.spec.name != object.spec.name {
             return Err(ApiError::OnlyLabels);
         }
-        check_certificate::<K>(&self.spec.labels, &object.spec.data)?;
+        let new_data = self.new_data(&object.spec);
+        if new_data.is_some() {
+            check_payload(&PayloadSpec { driver: None, ..self.spec.clone() }, K::NOUN, K::BYTES_LIMIT)?;
+            let [old, new] = [&object.spec, &self.spec].map(|spec| spec.templating.as_ref().map_or("", |driver| &driver.name));
+            if !new.is_empty() && new != old {
+                return Err(ApiError::TemplatingChange(K::NOUN));
+            }
+        }
+        check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
         if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
     }
 
-    fn plan(&self, _: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
+    fn plan(&self, state: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
         object.spec.labels.clone_from(&self.spec.labels);
         object.updated_at = crate::now();
-        Ok(WritePlan::new(vec![Change::update(K::into_object(Arc::new(object)))], ()))
+        let mut plan = WritePlan::new(Vec::new(), ());
+        if let Some(data) = self.new_data(&object.spec) {
+            object.spec.data = data.clone();
+            let (number, changes) = replace_payload_data(state, object.id.into(), (!self.follows_now).then_some(object.updated_at));
+            plan.changes = changes;
+            plan.detail = format!("version {number}");
+        }
+        plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
+        Ok(plan)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::api::{
 };
 use std::sync::Arc;
 use swarm_access::{Admission, View, complete_admin_limits, scaled_spec};
-use swarm_planner::{new_service, rollback_service, set_registry_auth, update_service};
+use swarm_planner::{choose_payload_versions, new_service_with, rollback_service, set_registry_auth, update_service_with};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
     ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
@@ -74,8 +74,9 @@ impl StatefulSteps for CreateService {
         check_dependencies(state, spec, None)
     }
 
-    fn plan(&self, _: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
-        let (id, mut changes) = new_service(spec, crate::now(), &mut rand::random::<[u8; 16]>);
+    fn plan(&self, state: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
+        let versions = choose_payload_versions(state, None, &spec, None);
+        let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
         Ok(WritePlan::new(changes, (id, warning)))
     }
@@ -175,13 +176,17 @@ impl StatefulSteps for UpdateService {
         check_dependencies(state, spec, Some(service))
     }
 
-    fn plan(&self, _: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
+    fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
         let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
         // A rollback whose spec has gained limits or constraints is stored as an update.
         let mut changes = if self.spec.is_none() && service.previous.as_ref().is_some_and(|previous| *previous.spec == spec) {
             rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
         } else {
-            update_service(&service, spec, crate::now(), &mut rand::random::<[u8; 16]>)
+            let versions = match service.previous.as_ref().filter(|_| self.spec.is_none()) {
+                Some(previous) => previous.payload_versions.clone(),
+                None => choose_payload_versions(state, Some(&service), &spec, None),
+            };
+            update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
         };
         set_registry_auth(&mut changes, auth);
         for change in changes.iter_mut().filter(|_| drops_previous) {

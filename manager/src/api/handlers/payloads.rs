@@ -15,8 +15,9 @@ use crate::api::{
 use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
-use swarm_access::View;
+use swarm_access::{View, payload_usage};
 use swarm_engine_api::Filters;
+use swarm_planner::remove_payload_versions;
 use swarm_state::{Change, Guard, State, Table};
 use swarm_types::{
     ContainerSpec, Payload, PayloadObject, PayloadSpec,
@@ -41,6 +42,11 @@ pub(crate) fn list<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &Vie
 pub(crate) fn inspect<K: PayloadKind>(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     json(StatusCode::OK, &to_api::<K>(view, resolve::payload(view, &request.target)?))
+}
+
+pub(crate) fn versions<K: PayloadKind>(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &payload_usage(view, K::GRANT))
 }
 
 fn to_api<K: PayloadKind>(view: &View, object: &Arc<PayloadObject<K>>) -> Arc<PayloadObject<K>> {
@@ -77,7 +83,8 @@ pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiReque
     let plan_write = |view: &View| {
         let state = &view.state;
         let object: &Arc<PayloadObject<K>> = resolve::payload(view, &request.target)?;
-        let changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
+        let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
+        changes.extend(remove_payload_versions(state, object.id.into()));
         // Only the owner learns whether the object is in use.
         check_ownership(view, &changes)?;
         let services = services_using(state, object.id);

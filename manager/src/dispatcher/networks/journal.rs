@@ -109,9 +109,10 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
                     return None;
                 }
             }
-            // Their data is immutable, and they are sent and withdrawn with the tasks that use them.
+            // A version of a secret or config is immutable. It is sent and withdrawn with the tasks that use it.
             Key::Secret(_)
             | Key::Config(_)
+            | Key::PayloadVersion(_)
             | Key::Certificate(_)
             | Key::ServiceHistory(_)
             | Key::User(_)

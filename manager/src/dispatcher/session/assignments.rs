@@ -14,7 +14,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use swarm_protocol::{AssignedTask, Assignment, EndpointsRemoved, Generation, NodeConfig, PayloadDelta, restriction::Restriction};
 use swarm_state::{State, Task};
-use swarm_types::{ConfigId, NetworkId, NodeId, RegistryAuth, RemoteManager, SecretId, SpecId, TaskId, TaskState};
+use swarm_types::{
+    NetworkId, NodeId, PayloadObject, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, SpecId, TaskId, TaskState,
+};
 
 /// Limits the worker addresses that an agent receives as a fallback. The agent tries them when no known manager responds.
 const FALLBACK_ADDRS_MAX: usize = 16;
@@ -23,12 +25,12 @@ const FALLBACK_ADDRS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct SentAssignments {
     generation: Option<Generation>,
-    /// The desired state of each task. Its template and its slot never change.
-    tasks: BTreeMap<TaskId, TaskState>,
+    /// The desired state and the template of each task. Only a reload changes the template.
+    tasks: BTreeMap<TaskId, (TaskState, SpecId)>,
     restrictions: BTreeMap<TaskId, Arc<Restriction>>,
     specs: BTreeSet<SpecId>,
-    secrets: BTreeSet<SecretId>,
-    configs: BTreeSet<ConfigId>,
+    /// Whether each version belongs to a secret.
+    payloads: BTreeMap<PayloadVersionId, bool>,
     registry_auths: BTreeMap<SpecId, Arc<RegistryAuth>>,
     node: Option<NodeConfig>,
     networks: NetworkCursor,
@@ -107,7 +109,7 @@ impl SentAssignments {
         let from = self.generation.filter(|_| !complete);
         let is_changed = |task: &AssignedTask| {
             from.is_none()
-                || self.tasks.get(&task.id) != Some(&task.desired_state)
+                || self.tasks.get(&task.id) != Some(&(task.desired_state, task.spec))
                 || self.restrictions.get(&task.id) != task.restriction.as_ref()
         };
         let changed: Vec<AssignedTask> = desired.values().filter(|task| is_changed(task)).cloned().collect();
@@ -122,7 +124,7 @@ impl SentAssignments {
         let known = if from.is_some() { std::mem::take(&mut self.specs) } else { BTreeSet::new() };
         let specs_new = specs.difference(&known).filter_map(|id| state.spec(*id)).map(|s| (**s).clone()).collect();
         (self.generation, self.specs) = (Some(generation), specs);
-        self.tasks = desired.values().map(|task| (task.id, task.desired_state)).collect();
+        self.tasks = desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
         self.restrictions = desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
         Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
     }
@@ -130,8 +132,7 @@ impl SentAssignments {
     /// Returns the secrets, configs and credentials to add and to remove. A `complete` result has all that the live tasks need.
     fn payloads(&mut self, state: &State, desired: &BTreeMap<TaskId, AssignedTask>, complete: bool) -> PayloadDelta {
         if complete {
-            self.secrets.clear();
-            self.configs.clear();
+            self.payloads.clear();
             self.registry_auths.clear();
         }
         // A task that is shut down before it has a container needs nothing.
@@ -139,26 +140,31 @@ impl SentAssignments {
             t.recorded_state <= TaskState::Running && (t.desired_state <= TaskState::Complete || t.recorded_state > TaskState::Preparing)
         };
         let live: BTreeSet<SpecId> = desired.values().filter(needs).map(|t| t.spec).collect();
-        let containers = || live.iter().filter_map(|id| state.spec(*id)?.template.container_spec.as_ref());
-        let secrets = containers().flat_map(|c| &c.secrets).filter_map(|r| state.secret(SecretId::parse(&r.secret_id).ok()?));
-        let secrets: BTreeMap<SecretId, _> = secrets.map(|secret| (secret.id, secret)).collect();
-        let configs = containers().flat_map(|c| &c.configs).filter_map(|r| state.config(ConfigId::parse(&r.config_id).ok()?));
-        let configs: BTreeMap<ConfigId, _> = configs.map(|config| (config.id, config)).collect();
+        let needed = live.iter().filter_map(|id| state.spec(*id)).flat_map(|spec| spec.template.payloads(&spec.payload_versions));
+        let needed = needed.filter(|id| state.payload(id.payload).is_some());
+        let needed: BTreeMap<_, _> = needed.map(|id| (id, state.secret(id.payload.into()).is_some())).collect();
         let auths: BTreeMap<SpecId, Arc<RegistryAuth>> = live.iter().filter_map(|id| Some((*id, registry_auth(state, *id)?))).collect();
-        let result = PayloadDelta {
-            secrets: secrets.iter().filter(|(id, _)| !self.secrets.contains(id)).map(|(_, secret)| Arc::clone(secret)).collect(),
-            configs: configs.iter().filter(|(id, _)| !self.configs.contains(id)).map(|(_, config)| Arc::clone(config)).collect(),
-            secrets_removed: self.secrets.iter().filter(|id| !secrets.contains_key(id)).copied().collect(),
-            configs_removed: self.configs.iter().filter(|id| !configs.contains_key(id)).copied().collect(),
+        let mut result = PayloadDelta {
             registry_auths: auths
                 .iter()
                 .filter(|(id, auth)| self.registry_auths.get(id) != Some(auth))
                 .map(|(id, a)| (*id, Arc::clone(a)))
                 .collect(),
             registry_auths_removed: self.registry_auths.keys().filter(|id| !auths.contains_key(id)).copied().collect(),
+            ..PayloadDelta::default()
         };
+        for id in needed.keys().filter(|id| !self.payloads.contains_key(id)) {
+            add_payload(state, *id, &mut result);
+        }
+        for (id, is_secret) in self.payloads.iter().filter(|(id, _)| !needed.contains_key(id)) {
+            match (id.number, is_secret) {
+                (1, true) => result.secrets_removed.push(id.payload.into()),
+                (1, false) => result.configs_removed.push(id.payload.into()),
+                _ => result.versions_removed.push(*id),
+            }
+        }
         self.registry_auths = auths;
-        (self.secrets, self.configs) = (secrets.into_keys().collect(), configs.into_keys().collect());
+        self.payloads = needed;
         result
     }
 }
@@ -175,7 +181,7 @@ impl SentAssignments {
             }
             let version = state.task(task.id).map_or(0, |t| t.version.index);
             let was_running = match self.tasks.get(&task.id) {
-                Some(desired_state) => *desired_state <= TaskState::Complete,
+                Some((desired_state, _)) => *desired_state <= TaskState::Complete,
                 None => self.generation.is_none() && version > self.initial_index,
             };
             if !was_running {
@@ -195,6 +201,23 @@ impl SentAssignments {
             self.new_drain = Some((removal, tasks));
         }
     }
+}
+
+fn add_payload(state: &State, id: PayloadVersionId, delta: &mut PayloadDelta) {
+    let Some((current, data)) = state.payload(id.payload).zip(state.payload_data(id.payload, id.number)) else { return };
+    let spec = PayloadSpec { data: data.clone(), ..current.clone() };
+    if id.number != 1 {
+        delta.versions.push((id, Arc::new(spec)));
+    } else if let Some(secret) = state.secret(id.payload.into()) {
+        delta.secrets.push(with_spec(secret, spec));
+    } else if let Some(config) = state.config(id.payload.into()) {
+        delta.configs.push(with_spec(config, spec));
+    }
+}
+
+/// Shares the stored object if it has this spec.
+fn with_spec<Id: Copy>(object: &Arc<PayloadObject<Id>>, spec: PayloadSpec) -> Arc<PayloadObject<Id>> {
+    if object.spec == spec { Arc::clone(object) } else { Arc::new(PayloadObject { spec, ..**object }) }
 }
 
 /// The credentials that the service last stored with this task template.

@@ -82,11 +82,13 @@ const EXPECTATIONS: &str = "
     POST /networks/create deployer 201 403
     DELETE /networks/{id} deployer 204 404
     POST /networks/prune root 200 403
+    GET /swarm/secret-versions viewer 200 200
     GET /secrets viewer 200 200
     GET /secrets/{id} viewer 200 404
     POST /secrets/create deployer 201 403
     POST /secrets/{id}/update deployer 200 404
     DELETE /secrets/{id} deployer 204 404
+    GET /swarm/config-versions viewer 200 200
     GET /configs viewer 200 200
     GET /configs/{id} deployer 200 404
     POST /configs/create deployer 201 403

@@ -4,7 +4,8 @@ use super::*;
 use crate::{ca::first_node, dispatcher::networks::journal::EntryEffect, store::Committed};
 use swarm_state::{Batch, Change, Object};
 use swarm_types::{
-    Actor, Availability, ContainerSpec, PayloadObject, PayloadSpec, SecretReference, SharedSpec, TaskSpec, TaskStatus, Timestamp, Version,
+    Actor, Availability, ContainerSpec, PayloadObject, PayloadSpec, SecretId, SecretReference, SharedSpec, TaskSpec, TaskStatus, Timestamp,
+    Version,
 };
 
 fn node(n: u8) -> NodeId {

@@ -1,0 +1,68 @@
+//! Brings the files of a task with `swarm.reload` to the versions of its template.
+//!
+//! The files themselves show whether a reload is needed, so a restarted agent compares them once and needs no record. A failed reload never
+//! ends the task: its status shows the error.
+
+use super::{Actor, LoopState, StepError, now};
+use crate::worker::{record::Transition, step::Observation};
+use swarm_types::{Extensions, SpecId, TaskState, limits::truncate_status_text};
+
+const ERROR_PREFIX: &str = "reload failed: ";
+
+impl Actor {
+    /// A task that is still starting may lack its signal handler, so its reload waits.
+    pub(super) fn is_reload_due(&self, progress: &LoopState) -> bool {
+        self.record.status.state == TaskState::Running && progress.reloaded != self.template_id() && self.reload_signal().is_some()
+    }
+
+    /// Makes one attempt, and waits if another one is needed.
+    pub(super) async fn reload(&mut self, progress: &mut LoopState) {
+        let files = match self.container_config().and_then(|config| self.files(&config)) {
+            Ok(files) => files,
+            // The data has not arrived.
+            Err(StepError::Temporary { .. }) => return self.wait_for_change(false).await,
+            Err(StepError::Final { text, .. }) => {
+                progress.reloaded = self.template_id();
+                return self.report_reload(Some(text)).await;
+            }
+        };
+        let signal = self.record.container.as_ref().zip(self.reload_signal());
+        let result = self.context.executor.reload_files(self.id, &files, signal).await;
+        self.report_reload(result.as_ref().err().map(ToString::to_string)).await;
+        if result.is_ok() {
+            progress.reloaded = self.template_id();
+            progress.backoff.reset();
+        } else {
+            self.observed = Observation::Stale;
+            self.wait_to_retry(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
+        }
+    }
+
+    /// A start needs no manager. Without the new files the container starts with those it has, and [`Self::reload`] follows.
+    pub(super) async fn reload_before_start(&mut self) -> Result<(), StepError> {
+        if self.reload_signal().is_some()
+            && let Ok(files) = self.container_config().and_then(|config| self.files(&config))
+        {
+            self.context.executor.reload_files(self.id, &files, None).await.map_err(StepError::classify)?;
+        }
+        Ok(())
+    }
+
+    fn template_id(&self) -> Option<SpecId> {
+        self.template.as_ref().map(|(_, spec)| spec.id)
+    }
+
+    fn reload_signal(&self) -> Option<&'static str> {
+        let (_, spec) = self.template.as_ref().filter(|_| self.needs_files())?;
+        Extensions::parse(&spec.service_labels).0.reload_signal
+    }
+
+    async fn report_reload(&mut self, error: Option<String>) {
+        let mut err = error.map(|error| format!("{ERROR_PREFIX}{error}")).unwrap_or_default();
+        truncate_status_text(&mut err);
+        if err != self.record.status.err {
+            self.record.apply(Transition { state: TaskState::Running, message: None, err }, self.observed.container(), now());
+            self.report_record().await;
+        }
+    }
+}

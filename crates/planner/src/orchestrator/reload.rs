@@ -1,0 +1,16 @@
+//! Gives new versions of secrets and configs to the tasks of a service with `swarm.reload`.
+//!
+//! Such a task is not outdated. It moves to the current template, and its agent then rewrites its files and sends the signal.
+
+use super::service_pass::ServicePass;
+use crate::{predicates::is_live, slots::SlotKey};
+
+pub(super) fn reload_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let current = &pass.template().spec;
+    for task in pass.tasks(key).iter().filter(|task| task.spec != current.id && is_live(task)) {
+        let has_other_versions = pass.planning.template(task.spec).is_some_and(|old| old.spec.payload_versions != current.payload_versions);
+        if has_other_versions && !pass.is_outdated(task) {
+            pass.edit(key, task.id, |task| task.spec = current.id);
+        }
+    }
+}

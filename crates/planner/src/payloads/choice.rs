@@ -1,0 +1,57 @@
+//! Chooses the versions for a spec that a client sends.
+
+use crate::defaults::normalized;
+use std::{cell::LazyCell, collections::BTreeMap};
+use swarm_state::{Service, State};
+use swarm_types::{PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec, access::stack_of, deploy::PayloadVersions};
+
+/// Returns the versions that a new or updated service gets. A deployment passes the versions of its file as `of_stack`, including each 1.
+///
+/// A pin keeps the versions. Otherwise the service gets a current version that is new to it. A version from which it was rolled back
+/// returns only with a changed task template, a changed pin, or the next run of a job.
+#[must_use]
+pub fn choose_payload_versions(
+    state: &State,
+    existing: Option<&Service>,
+    spec: &ServiceSpec,
+    of_stack: Option<&PayloadVersions>,
+) -> PayloadVersions {
+    let stored = existing.iter().flat_map(|service| service.current.spec.task_template.payloads(&service.current.payload_versions));
+    let stored: BTreeMap<PayloadId, u64> = stored.map(|id| (id.payload, id.number)).collect();
+    let pin = spec.labels.get(PIN_LABEL);
+    let moves_pin = existing.and_then(|service| service.current.spec.labels.get(PIN_LABEL)).is_some_and(|old| Some(old) != pin);
+    let takes_current = LazyCell::new(|| {
+        moves_pin || existing.is_some_and(|service| service.job.is_some() && of_stack.is_none() || changes_template(service, spec))
+    });
+    let choose = |id: PayloadId| {
+        let current = state.current_payload_version(id);
+        let of_file = of_stack.and_then(|versions| versions.get(id.as_str())).copied();
+        let Some((service, &stored)) = existing.zip(stored.get(&id)) else { return of_file.unwrap_or(current) };
+        if pin.is_some() && !moves_pin {
+            return stored;
+        }
+        let is_staged = stored > current && is_deploying(state, service);
+        let advances = stored != current && !is_staged && (has_newer_version(state, service, id) || *takes_current);
+        of_file.unwrap_or(if advances { current } else { stored })
+    };
+    let chosen = spec.task_template.payload_ids().map(|id| (id, choose(id)));
+    chosen.filter(|(_, number)| *number != 1).map(|(id, number)| (id.to_string(), number)).collect()
+}
+
+/// Whether the service should follow the current version. That would run a job again, or replace the spec that a canary tests.
+pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId) -> bool {
+    service.job.is_none() && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
+}
+
+/// Whether the leader deploys the stack of the service.
+pub(super) fn is_deploying(state: &State, service: &Service) -> bool {
+    stack_of(&service.current.spec.labels)
+        .and_then(|name| state.stacks().named(name))
+        .is_some_and(|stack| !stack.deployment.outcome.is_final())
+}
+
+/// A forced restart is no change.
+fn changes_template(service: &Service, spec: &ServiceSpec) -> bool {
+    let [old, new] = [&*service.current.spec, spec].map(|spec| TaskSpec { force_update: 0, ..normalized(&spec.task_template) });
+    old != new
+}
