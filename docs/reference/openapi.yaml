@@ -506,6 +506,56 @@ paths:
         "404": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/convert:
+    post:
+      operationId: convertStack
+      x-served-by: manager
+      summary: Convert a stack file to the objects of a stack
+      description: >-
+        The manager reads only the files and variables of the request, and stores nothing. A bind mount needs an absolute source.
+        A secret or config of the stack whose file or variable is missing gets a warning and no data.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ConvertRequest"}
+      responses:
+        "200":
+          description: The objects, or the errors of the file.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/ConvertResponse"}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/plan:
+    post:
+      operationId: planStack
+      x-served-by: manager
+      summary: Show what a deployment would change
+      description: >-
+        Serves `swarm stack plan`. It stores nothing. It needs the right to deploy, because it tells whether the data of a secret
+        differs. The client pins each image first, with `GET /distribution/{name}/json`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/DeployRequest"}
+      responses:
+        "200":
+          description: The plan, also if the manager would refuse the deployment.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/StackPlan"}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/stacks/{id}/check:
     post:
       operationId: checkStack
@@ -759,6 +809,71 @@ components:
         Services: {type: integer}
         Usage: {$ref: "#/components/schemas/Amounts"}
         Policy: {oneOf: [{$ref: "#/components/schemas/StackPolicy"}, {type: "null"}]}
+    StackSpec:
+      type: object
+      description: At most 2000 objects. Each has its full name and the label `com.docker.stack.namespace`.
+      properties:
+        Networks: {type: array, items: {type: object, description: The body of `POST /networks/create`.}}
+        Secrets: {type: array, items: {type: object, description: Docker's `SecretSpec`. Without `Data` it keeps the stored data.}}
+        Configs: {type: array, items: {type: object, description: Docker's `ConfigSpec`. Without `Data` it keeps the stored data.}}
+        Services:
+          type: array
+          items:
+            type: object
+            properties:
+              Spec: {type: object, description: Docker's `ServiceSpec`. It refers to other objects by name.}
+              DependsOn:
+                type: array
+                items:
+                  type: object
+                  properties:
+                    Service: {type: string}
+                    Condition: {type: string, enum: [service_started, service_healthy, service_completed_successfully]}
+                    Optional: {type: boolean}
+    DeployRequest:
+      type: object
+      properties:
+        Stack: {$ref: "#/components/schemas/StackSpec"}
+        Prune: {type: boolean}
+        Rollback: {type: string, enum: [service, stack]}
+        TimeoutSeconds: {type: integer, description: The longest time without progress. Zero selects the default.}
+        Base: {type: string, description: The `Base` of a plan. The manager refuses the request if the stack has changed since.}
+        RegistryAuth: {type: object, additionalProperties: {type: string}, description: A value of `X-Registry-Auth` by service.}
+        Source: {type: object, properties: {Text: {type: string}}, description: The stack file for the editor of the web UI.}
+    StackPlan:
+      type: object
+      properties:
+        Base: {type: string}
+        Changes: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
+        Images: {type: object, additionalProperties: {type: string}}
+        Errors: {type: array, items: {type: string}, description: The reasons for which the manager would refuse the deployment.}
+        Warnings: {type: array, items: {type: string}}
+    ConvertRequest:
+      type: object
+      properties:
+        Text: {type: string}
+        Files: {type: object, additionalProperties: {type: string, format: byte}, description: By their path relative to the stack file.}
+        Variables: {type: object, additionalProperties: {type: string}}
+    ConvertResponse:
+      type: object
+      description: "`Stack` is null if a diagnostic is an error. `Line` counts from 1, and is null if it is unknown."
+      properties:
+        Stack: {$ref: "#/components/schemas/StackSpec"}
+        Diagnostics:
+          type: array
+          items: {type: object, properties: {Message: {type: string}, IsError: {type: boolean}, Line: {type: integer}}}
+    ObjectChange:
+      type: object
+      properties:
+        Kind: {type: string, enum: [network, secret, config, service]}
+        Name: {type: string}
+        ID: {type: string}
+        Action: {type: string, enum: [create, update, remove]}
+        Fields:
+          type: array
+          description: "`Old` is null for an added field, and `New` for a removed one."
+          items: {type: object, properties: {Path: {type: string}, Old: {type: string}, New: {type: string}}}
+        Effect: {type: string, description: What happens to the tasks and why.}
     StackCheck:
       type: object
       properties:

@@ -45,6 +45,8 @@ const ROUTES: &[Route] = &[
     route("POST", FETCH_IMAGE_PATH, NODE, Admin, FetchImage),
     // The objects of the cluster. `GET /swarm` needs an admin, because it has the join tokens.
     route("GET", "/swarm/routes", HOST_CLUSTER, Read, Manager),
+    route("POST", "/swarm/stacks/{name}/convert", HOST_CLUSTER, Deploy, Manager),
+    route("POST", "/swarm/stacks/{name}/plan", HOST_CLUSTER, Deploy, Manager),
     route("GET", "/nodes", HOST_CLUSTER, Read, Manager),
     route("GET", "/nodes/{name}", HOST_CLUSTER, Read, Manager),
     route("GET", "/services", HOST_CLUSTER, Read, Manager),

@@ -8,7 +8,7 @@ use crate::service::pin::query_distribution;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 use swarm_compose::Stack;
-use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation};
+use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations};
 use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
@@ -29,7 +29,7 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     if violations.is_empty() {
         return print_line(&format!("Stack {name} needs no further grant."));
     }
-    print_line(&format_report(violations, name))?;
+    print_line(&format_violations(violations, name))?;
     Err(CliError::silent(1))
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
 pub(super) async fn require_admission(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     match cli.api.client().post(&check_path(name)).unversioned().json(&to_request(stack)).fetch::<Vec<Violation>>().await {
         Ok(violations) if violations.is_empty() => Ok(()),
-        Ok(violations) => Err(format!("{}\n\nNothing was deployed.", format_report(violations, name)).into()),
+        Ok(violations) => Err(format!("{}\n\nNothing was deployed.", format_violations(violations, name)).into()),
         // The first write to a foreign stack is refused with the command that gives the right.
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error.into()),
@@ -84,21 +84,4 @@ async fn check_image(spec: &ServiceSpec, stack: &str, grants: &Grants, cli: &Cli
 
 fn repository_of(image: ImageReference) -> String {
     ImageReference { tag: None, digest: None, ..image }.familiar()
-}
-
-fn format_report(mut violations: Vec<Violation>, stack: &str) -> String {
-    violations.sort_by(|one, other| one.object.cmp(&other.object));
-    let mut lines = vec![format!("A deployer of stack {stack} may not use:")];
-    for of_object in violations.chunk_by(|one, other| one.object == other.object) {
-        lines.push(format!("  {}", of_object[0].object));
-        for Violation { field, message, grant, .. } in of_object {
-            lines.push(format!("    {field}: {message}{}", if grant.is_some() { "" } else { " (change the file)" }));
-        }
-    }
-    let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "the rest" };
-    let grants = Grants(violations.into_iter().filter_map(|violation| violation.grant).collect());
-    if !grants.0.is_empty() {
-        lines.push(format!("\nAn admin grants {extent} with:\n  {}", grants.command(stack)));
-    }
-    lines.join("\n")
 }

@@ -51,7 +51,7 @@ impl FileFlags {
 
 /// Gives the compose loader access to this host's environment variables and files.
 pub(super) fn load_options(profiles: &[String]) -> LoadOptions<'_> {
-    LoadOptions { variables: &process_variable, read: &read, interpolate: true, profiles }
+    LoadOptions { variables: &process_variable, read: &read, interpolate: true, budget: swarm_compose::Budget::default(), profiles }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -25,4 +25,4 @@ pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName};
 pub use quota::{check_quota, stack_usage};
 pub use scaling::scaled_spec;
-pub use view::View;
+pub use view::{REDACTED, View};

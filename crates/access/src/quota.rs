@@ -5,6 +5,7 @@ use crate::{
     admission::{default_cpus, default_memory},
     grants::is_stack_name,
 };
+use std::collections::BTreeMap;
 use swarm_planner::{is_up_to_date, job_size, parse_constraints};
 use swarm_state::{Object, Service, State};
 use swarm_types::{
@@ -26,33 +27,44 @@ const COUNT_CEILING: u64 = 1000;
 /// Has an entry for every resource.
 #[must_use]
 pub fn stack_usage(state: &State, stack: &str, policy: Option<&StackPolicy>) -> Amounts {
-    sum_usage(state, policy, state.stack_objects(stack))
+    sum_amounts(state.stack_objects(stack).map(|object| stored_usage(state, policy, &object)))
 }
 
-/// Checks a new or changed object of the policy's stack. Only a resource of which it takes more can refuse it.
+/// Checks the new or changed objects of one batch for the policy's stack. Only a resource of which one of them takes more can refuse them.
+/// For that resource, each other object counts as it is in `others`.
 ///
-/// Returns whether its batch must renew the policy, so that two such batches conflict.
-pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: &Object) -> Result<bool, Denial> {
+/// Returns whether the batch must renew the policy, so that two such batches conflict.
+pub fn check_quota(View { state, principal }: &View, others: &State, policy: &StackPolicy, written: &[&Object]) -> Result<bool, Denial> {
     let stack = policy.name.as_str();
-    let old = state.get(new.key()).filter(|old| old.stack() == new.stack());
     let mut limits = Amounts::new();
     if !principal.is_cluster_admin() {
-        check_counts(state, policy, old.as_ref(), new)?;
+        check_counts(state, policy, written)?;
         limits.extend(CEILINGS);
     }
     limits.extend(&policy.quota);
-    // Old tasks earn no credit here, or each stalled update could take more than the last.
-    let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
-    let mut grown = object_usage(state, Some(policy), new);
-    grown.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
-    if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
-        grown.extend(growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]));
+    let mut grown = BTreeMap::new();
+    let mut steps = Vec::new();
+    for new in written {
+        let old = replaced_object(state, new);
+        // Old tasks earn no credit here, or each stalled update could take more than the last.
+        let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
+        let mut amounts = object_usage(state, Some(policy), new);
+        amounts.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
+        if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
+            amounts.extend(growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]));
+        }
+        steps.push(amounts.iter().map(|(resource, amount)| (*resource, amount - before[resource])).collect());
+        grown.insert(new.key(), amounts);
     }
-    if grown.is_empty() {
+    let mut steps = sum_amounts(steps.into_iter());
+    steps.retain(|_, step| *step > 0);
+    if steps.is_empty() {
         return Ok(false);
     }
-    let others = sum_usage(state, Some(policy), state.stack_objects(stack).filter(|other| other.key() != new.key()));
-    let totals = grown.iter().map(|(resource, amount)| (*resource, amount.saturating_add(others[resource])));
+    let mut usage: BTreeMap<_, _> =
+        others.stack_objects(stack).map(|other| (other.key(), stored_usage(others, Some(policy), &other))).collect();
+    grown.into_iter().for_each(|(key, amounts)| usage.entry(key).or_default().extend(amounts));
+    let totals = sum_amounts(usage.into_values()).into_iter().filter(|(resource, _)| steps.contains_key(resource));
     let describe = |(resource, total)| {
         let [limit, total] = [limits[&resource], total].map(|amount| format_amount(resource, amount));
         (format!("{resource} {limit}, and this change needs {total}"), format!(" --{resource} {total}"))
@@ -62,7 +74,11 @@ pub fn check_quota(View { state, principal }: &View, policy: &StackPolicy, new: 
         return Err(refuse(stack, &excesses.join("; it allows "), &flags));
     }
     // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
-    Ok(grown.iter().any(|(resource, amount)| policy.quota.contains_key(resource) || amount - before[resource] > limits[resource] / 100))
+    Ok(steps.iter().any(|(resource, step)| policy.quota.contains_key(resource) || *step > limits[resource] / 100))
+}
+
+fn replaced_object(state: &State, new: &Object) -> Option<Object> {
+    state.get(new.key()).filter(|old| old.stack() == new.stack())
 }
 
 /// One update may trade large tasks for more small ones. While the large ones still run, they count for each further change.
@@ -80,11 +96,13 @@ fn growth_beside_old_tasks(
 }
 
 /// Bounds what no resource counts: the number of objects, and the completed tasks that a job keeps.
-fn check_counts(state: &State, policy: &StackPolicy, old: Option<&Object>, new: &Object) -> Result<(), Denial> {
+fn check_counts(state: &State, policy: &StackPolicy, written: &[&Object]) -> Result<(), Denial> {
     let limit = policy.quota.get(&QuotaResource::Replicas).map_or(COUNT_CEILING, |replicas| COUNT_CEILING.max(*replicas));
     let completions = |object: &Object| Some(job_size(object.as_service()?.current.spec.mode.replicated_job.as_ref()?).1);
-    let objects = old.is_none().then(|| state.stack_objects(&policy.name).count() as u64 + 1);
-    let more_completions = completions(new).filter(|total| Some(*total) > old.and_then(completions));
+    let created = written.iter().filter(|new| new.stack().is_some() && replaced_object(state, new).is_none()).count();
+    let objects = (created > 0).then(|| (state.stack_objects(&policy.name).count() + created) as u64);
+    let raised = |new: &&Object| completions(new).filter(|total| Some(*total) > replaced_object(state, new).as_ref().and_then(completions));
+    let more_completions = written.iter().filter_map(raised).max();
     for (count, noun) in [(objects, "services, networks, secrets and configs"), (more_completions, "completions of a job")] {
         if let Some(count) = count.filter(|count| *count > limit) {
             return Err(refuse(&policy.name, &format!("{limit} {noun}"), &format!(" --replicas {count}")));
@@ -100,14 +118,12 @@ fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {
     })
 }
 
-fn sum_usage(state: &State, policy: Option<&StackPolicy>, stored: impl Iterator<Item = Object>) -> Amounts {
-    sum_amounts(stored.map(|object| {
-        let mut usage = held_usage(state, policy, &object);
-        if let Some((service, policy)) = object.as_service().zip(policy) {
-            raise_amounts(&mut usage, running_usage(state, policy, service));
-        }
-        usage
-    }))
+fn stored_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
+    let mut usage = held_usage(state, policy, stored);
+    if let Some((service, policy)) = stored.as_service().zip(policy) {
+        raise_amounts(&mut usage, running_usage(state, policy, service));
+    }
+    usage
 }
 
 /// Has an entry for every resource.

@@ -9,7 +9,7 @@ use swarm_types::{
 };
 
 /// Replaces the value of an environment variable.
-const REDACTED: &str = "<redacted>";
+pub const REDACTED: &str = "<redacted>";
 /// After these words, the error of a task quotes a value that needs the right. They are those of the agent, the engine and the runtime.
 const QUOTING_ERRORS: [(&str, Right); 7] = [
     ("environment variable", Right::Env),

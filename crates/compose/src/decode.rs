@@ -1,11 +1,14 @@
 //! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its reading of numbers.
 
-use serde::de::{self, Deserialize as _, DeserializeSeed, VariantAccess as _, Visitor};
+use crate::budget::{Budget, VALUE_COST, text_cost};
+use serde::de::{self, DeserializeSeed, VariantAccess as _, Visitor};
 use serde_norway::value::{Tag, TaggedValue};
 use serde_norway::{Mapping, Value};
 
 /// The maps whose values Docker converts to strings.
 const STRING_MAPS: [&str; 5] = ["environment", "labels", "sysctls", "options", "driver_opts"];
+/// A longer key path exceeds any budget, because each value below it gets a copy.
+const PATH_BYTES_MAX: usize = 512;
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, which is what PowerShell writes.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
@@ -19,11 +22,23 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
 }
 
 /// Returns the first document, and whether a later one has content.
-pub(crate) fn first_document(text: &str) -> Result<(Value, bool), serde_norway::Error> {
-    let source = text.trim_start_matches('\u{feff}');
-    let mut documents = serde_norway::Deserializer::from_str(source);
-    let first = documents.next().map(|document| ValueDecoder { source, position: Position::Other }.deserialize(document)).transpose()?;
-    Ok((first.unwrap_or_default(), documents.any(|document| !matches!(Value::deserialize(document), Ok(Value::Null)))))
+pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, bool), serde_norway::Error> {
+    let decoder = ValueDecoder::new(text.trim_start_matches('\u{feff}'), budget);
+    let mut documents = serde_norway::Deserializer::from_str(decoder.source).map(|document| decoder.deserialize(document));
+    let first = documents.next().transpose()?;
+    Ok((first.unwrap_or_default(), documents.any(|document| !matches!(document, Ok(Value::Null)))))
+}
+
+/// Returns the first document. Each string that the text has verbatim carries its offset, for [`split_mark`].
+pub(crate) fn marked_document(text: &str, budget: Budget<'_>) -> Option<Value> {
+    ValueDecoder { marks_offsets: true, ..ValueDecoder::new(text, budget) }
+        .deserialize(serde_norway::Deserializer::from_str(text).next()?)
+        .ok()
+}
+
+pub(crate) fn split_mark(value: &Value) -> Option<(&str, usize)> {
+    let (text, offset) = value.as_str()?.rsplit_once('\0')?;
+    Some((text, offset.parse().ok()?))
 }
 
 /// Returns the string that Docker derives from an unquoted scalar that it reads as a number: `1e3` is 1000, and `022` is 18.
@@ -64,9 +79,21 @@ enum Position {
 struct ValueDecoder<'de> {
     source: &'de str,
     position: Position,
+    budget: Budget<'de>,
+    /// The length of the key path.
+    path_bytes: usize,
+    marks_offsets: bool,
 }
 
-impl ValueDecoder<'_> {
+impl<'de> ValueDecoder<'de> {
+    fn new(source: &'de str, budget: Budget<'de>) -> Self {
+        Self { source, position: Position::Other, budget, path_bytes: 0, marks_offsets: false }
+    }
+
+    fn charge<E: de::Error>(self, cost: impl FnOnce() -> usize) -> Result<(), E> {
+        self.budget.charge(cost).map_err(E::custom)
+    }
+
     fn below(self, key: &Value) -> Self {
         let position = match key.as_str() {
             Some("<<") => self.position,
@@ -74,12 +101,16 @@ impl ValueDecoder<'_> {
             Some(key) if STRING_MAPS.contains(&key) => Position::StringMap,
             _ => Position::Other,
         };
-        Self { position, ..self }
+        Self { position, path_bytes: self.path_bytes + crate::node::scalar(key).map_or(0, |key| key.len()), ..self }
     }
 
     /// `scalar` is a slice of the source.
+    fn offset_of(self, scalar: &str) -> Option<usize> {
+        scalar.as_ptr().addr().checked_sub(self.source.as_ptr().addr())
+    }
+
     fn is_plain(self, scalar: &str) -> bool {
-        let before = scalar.as_ptr().addr().checked_sub(self.source.as_ptr().addr()).and_then(|offset| self.source.get(..offset));
+        let before = self.offset_of(scalar).and_then(|offset| self.source.get(..offset));
         before.is_some_and(|before| !before.ends_with(['"', '\'']) && !before.trim_end().ends_with("!!str"))
     }
 }
@@ -88,6 +119,7 @@ impl<'de> DeserializeSeed<'de> for ValueDecoder<'de> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.charge(|| if self.path_bytes > PATH_BYTES_MAX { usize::MAX } else { VALUE_COST })?;
         deserializer.deserialize_any(self)
     }
 }
@@ -123,11 +155,16 @@ impl<'de> Visitor<'de> for ValueDecoder<'de> {
         Ok(if self.position == Position::StringMapValue && value.is_finite() { float_text(value).into() } else { value.into() })
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
+        self.charge(|| text_cost(value))?;
         Ok(value.into())
     }
 
-    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
+    fn visit_borrowed_str<E: de::Error>(self, value: &'de str) -> Result<Value, E> {
+        self.charge(|| text_cost(value))?;
+        if let Some(offset) = self.offset_of(value).filter(|_| self.marks_offsets) {
+            return Ok(format!("{value}\0{offset}").into());
+        }
         let number = number_text(value).filter(|_| self.position == Position::StringMapValue && self.is_plain(value));
         Ok(number.as_deref().unwrap_or(value).into())
     }
@@ -138,7 +175,7 @@ impl<'de> Visitor<'de> for ValueDecoder<'de> {
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Mapping::new();
-        while let Some(key) = entries.next_key::<Value>()? {
+        while let Some(key) = entries.next_key_seed(Self { position: Position::Other, ..self })? {
             if map.contains_key(&key) {
                 return Err(de::Error::custom(format!("duplicate entry with key {:?}", crate::node::scalar(&key).unwrap_or_default())));
             }
@@ -150,6 +187,7 @@ impl<'de> Visitor<'de> for ValueDecoder<'de> {
 
     fn visit_enum<A: de::EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
         let (tag, value) = tagged.variant::<String>()?;
+        self.charge(|| tag.len())?;
         Ok(Value::Tagged(Box::new(TaggedValue { tag: Tag::new(format!("!{tag}")), value: value.newtype_variant_seed(self)? })))
     }
 }

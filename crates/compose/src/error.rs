@@ -10,7 +10,7 @@ pub enum ComposeError {
     #[error("open {}: {reason}", path.display())]
     Unreadable { path: PathBuf, reason: String },
     #[error("failed to parse {file}: {reason}")]
-    Yaml { file: String, reason: String },
+    Yaml { file: String, reason: String, line: Option<usize> },
     #[error("unsupported Compose file version: {version}")]
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]
@@ -18,7 +18,7 @@ pub enum ComposeError {
     #[error("invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with another $")]
     Interpolation { path: String, text: String },
     #[error("required variable {name} is missing a value: {reason}")]
-    Required { name: String, reason: String },
+    Required { path: String, name: String, reason: String },
     #[error("{path} Additional property {key} is not allowed")]
     UnknownKey { path: String, key: String },
     #[error("{path} {reason}")]
@@ -32,6 +32,8 @@ pub enum ComposeError {
     Image { service: String, reason: String },
     #[error("service {service} extends itself through {through}")]
     Circular { service: String, through: String },
+    #[error("the stack file is too large or too complex for a manager to convert; deploy it with `swarm stack deploy`")]
+    TooComplex,
 }
 
 impl ComposeError {

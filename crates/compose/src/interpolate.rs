@@ -7,6 +7,9 @@ use crate::ComposeError;
 use crate::error::Result;
 use serde_norway::Value;
 
+/// A deeper default is invalid. Each level recurses.
+const NESTING_MAX: usize = 32;
+
 /// Looks up an environment variable.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
@@ -88,7 +91,7 @@ impl Expansion<'_> {
             (b'-' | b'?', Some(value)) => Ok(value),
             (b'-', None) | (b'+', Some(_)) => self.expand(word),
             (b'+', None) => Ok(String::new()),
-            (b'?', None) => Err(ComposeError::Required { name: name.to_owned(), reason: self.expand(word)? }),
+            (b'?', None) => Err(ComposeError::Required { path: self.path.to_owned(), name: name.to_owned(), reason: self.expand(word)? }),
             _ => Err(self.invalid()),
         }
     }
@@ -107,6 +110,7 @@ fn closing_brace(text: &str) -> Option<usize> {
     let mut before = ' ';
     for (at, c) in text.char_indices() {
         match c {
+            '{' if before == '$' && depth == NESTING_MAX => return None,
             '{' if before == '$' => depth += 1,
             '}' if depth == 0 => return Some(at),
             '}' => depth -= 1,

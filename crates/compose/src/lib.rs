@@ -7,6 +7,7 @@
 //! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
 //! ignores is therefore ignored here too, even if services support it. `depends_on` is the exception: it changes only the order.
 
+mod budget;
 mod decode;
 pub mod env_file;
 mod error;
@@ -21,9 +22,11 @@ mod project;
 mod render;
 pub mod short;
 mod stack;
+mod upload;
 mod words;
 mod yaml;
 
+pub use budget::Budget;
 pub use decode::decode_text;
 pub use error::ComposeError;
 pub use interpolate::Lookup;
@@ -31,4 +34,5 @@ pub use load::{Source, load};
 pub use options::{LoadOptions, ReadFile};
 pub use project::{Project, clean_path};
 pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, Stack};
+pub use upload::Upload;
 pub use words::split_words;

@@ -1,5 +1,6 @@
 //! Loads compose files into one project: resolves `include` and `extends`, merges the files and applies profiles.
 
+use crate::budget::{copy_cost, merge_cost};
 use crate::error::Result;
 use crate::merge::{merge, resolve_merge_tags};
 use crate::node::{Node, scalar};
@@ -9,6 +10,9 @@ use crate::short::volume::is_path;
 use crate::{ComposeError, LoadOptions, Project};
 use serde_norway::{Mapping, Value};
 use std::path::{Path, PathBuf};
+
+/// Limits a chain of `include` or of `extends`. Each link recurses.
+const CHAIN_MAX: usize = 64;
 
 /// A compose file.
 #[derive(Debug, Clone)]
@@ -54,9 +58,12 @@ fn load_file(source: &Source, load_options: &LoadOptions<'_>, visited: &mut Vec<
     if visited.contains(&file_path) {
         return Err(ComposeError::invalid("include", format!("{}: files include each other", source.name)));
     }
+    if visited.len() == CHAIN_MAX {
+        return Err(ComposeError::invalid("include", format!("must not nest more than {CHAIN_MAX} files")));
+    }
     visited.push(file_path);
     let lookup = load_options.interpolate.then_some(load_options.variables);
-    let mut document = parse(&source.name, &source.text, lookup)?;
+    let mut document = parse(&source.name, &source.text, lookup, load_options.budget)?;
     extend_services(source, &mut document.tree, load_options)?;
     if let Some(include) = document.tree.remove("include") {
         let mut base = Mapping::new();
@@ -65,13 +72,19 @@ fn load_file(source: &Source, load_options: &LoadOptions<'_>, visited: &mut Vec<
             let Document { tree: mut part, warnings, .. } = load_file(&inner, load_options, visited)?;
             document.warnings.extend(warnings);
             rebase(&mut part, Path::new(&path).parent().unwrap_or(Path::new("")));
-            merge(&[], &mut base, part);
+            merge_within_budget(&[], &mut base, part, load_options)?;
         }
-        merge(&[], &mut base, document.tree);
+        merge_within_budget(&[], &mut base, document.tree, load_options)?;
         document.tree = base;
     }
     visited.pop();
     Ok(document)
+}
+
+fn merge_within_budget(path: &[&str], base: &mut Mapping, over: Mapping, load_options: &LoadOptions<'_>) -> Result<()> {
+    load_options.budget.charge(|| merge_cost(base.values().chain(over.values())))?;
+    merge(path, base, over);
+    Ok(())
 }
 
 fn included(node: &Node<'_>) -> Result<Vec<String>> {
@@ -124,11 +137,17 @@ fn resolve_extends(
     if visited.contains(&step) {
         return Err(ComposeError::Circular { service: visited[0].1.clone(), through: name.to_owned() });
     }
+    if visited.len() == CHAIN_MAX {
+        return Err(ComposeError::service(&visited[0].1, format!("extends a chain of more than {CHAIN_MAX} services")));
+    }
     visited.push(step);
     let found = services(tree).and_then(|services| services.get(name)).and_then(Value::as_mapping);
     let Some(service) = found else {
         return Err(ComposeError::service(&visited[0].1, format!("cannot extend service {name:?} in {}: service not found", source.name)));
     };
+    if visited.len() > 1 {
+        load_options.budget.charge(|| service.keys().chain(service.values()).map(copy_cost).sum())?;
+    }
     let mut service = service.clone();
     let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
     let node = Node::new(format!("services.{name}.extends"), &extends);
@@ -143,13 +162,14 @@ fn resolve_extends(
         None => resolve_extends(source, tree, &other, load_options, visited)?,
         Some(file) => {
             let inner = open(source, &file, load_options)?;
-            let document = parse(&inner.name, &inner.text, load_options.interpolate.then_some(load_options.variables))?;
+            let document =
+                parse(&inner.name, &inner.text, load_options.interpolate.then_some(load_options.variables), load_options.budget)?;
             let mut base = resolve_extends(&inner, &document.tree, &other, load_options, visited)?;
             rebase_service(&mut base, Path::new(&file).parent().unwrap_or(Path::new("")));
             base
         }
     };
-    merge(&["services", name], &mut base, service);
+    merge_within_budget(&["services", name], &mut base, service, load_options)?;
     Ok(base)
 }
 
@@ -225,7 +245,8 @@ mod tests {
             })
             .collect();
         let profiles: Vec<String> = profiles.iter().map(|profile| (*profile).to_owned()).collect();
-        let load_options = LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles };
+        let load_options =
+            LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &profiles, budget: crate::Budget::default() };
         let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
         Ok(serde_norway::to_string(&project.tree["services"]).expect("writing succeeds"))
     }

@@ -97,8 +97,8 @@ mod tests {
     use serde_norway::Value;
 
     fn merged(base: &str, over: &str) -> Value {
-        let mut base = parse("a", base, None).expect("the input is valid").tree;
-        super::merge(&[], &mut base, parse("b", over, None).expect("the input is valid").tree);
+        let mut base = parse("a", base, None, crate::Budget::default()).expect("the input is valid").tree;
+        super::merge(&[], &mut base, parse("b", over, None, crate::Budget::default()).expect("the input is valid").tree);
         base["services"]["w"].clone()
     }
 
@@ -121,11 +121,15 @@ mod tests {
 
     #[test]
     fn service_names_are_not_keywords_and_ports_merge_by_published_port() {
-        let mut base = parse("a", "services: {command: {image: a, ports: ['80:80']}}", None).expect("the input is valid").tree;
+        let mut base = parse("a", "services: {command: {image: a, ports: ['80:80']}}", None, crate::Budget::default())
+            .expect("the input is valid")
+            .tree;
         super::merge(
             &[],
             &mut base,
-            parse("b", "services: {command: {tty: true, ports: ['80:8080', '81']}}", None).expect("the input is valid").tree,
+            parse("b", "services: {command: {tty: true, ports: ['80:8080', '81']}}", None, crate::Budget::default())
+                .expect("the input is valid")
+                .tree,
         );
         let expected: Value = serde_norway::from_str(
             "{image: a, tty: true, ports: [{mode: ingress, target: 8080, published: 80, protocol: tcp}, {mode: ingress, target: 81, protocol: tcp}]}",

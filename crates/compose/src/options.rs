@@ -1,5 +1,6 @@
 //! The caller's settings, and its callbacks for files and environment variables.
 
+use crate::budget::Budget;
 use crate::interpolate::Lookup;
 use std::path::Path;
 
@@ -14,4 +15,5 @@ pub struct LoadOptions<'a> {
     pub interpolate: bool,
     /// The enabled profiles. `*` enables all.
     pub profiles: &'a [String],
+    pub budget: Budget<'a>,
 }

@@ -1,5 +1,6 @@
 //! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
 
+use crate::budget::{Budget, port_ranges_cost, scan_cost};
 use crate::error::Result;
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
@@ -27,10 +28,15 @@ pub(crate) struct Document {
 }
 
 /// Without `lookup`, variables are not interpolated.
-pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Result<Document> {
-    let yaml = |error: serde_norway::Error| ComposeError::Yaml { file: file.to_owned(), reason: error.to_string() };
-    let (mut value, has_more) = decode::first_document(text).map_err(yaml)?;
-    apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned() })?;
+pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>, budget: Budget<'_>) -> Result<Document> {
+    budget.charge(|| scan_cost(text))?;
+    let yaml = |error: serde_norway::Error| ComposeError::Yaml {
+        file: file.to_owned(),
+        reason: error.to_string(),
+        line: error.location().map(|at| at.line()),
+    };
+    let (mut value, has_more) = decode::first_document(text, budget).map_err(yaml)?;
+    apply_merge_keys(&mut value).map_err(|reason| ComposeError::Yaml { file: file.to_owned(), reason: reason.to_owned(), line: None })?;
     let Value::Mapping(tree) = &value else {
         return Err(ComposeError::invalid("(root)", "Top-level object must be a mapping"));
     };
@@ -48,6 +54,7 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>) -> Resul
             interpolate(section, &mut part, lookup)?;
         }
         if section == "services" {
+            budget.charge(|| port_ranges_cost(&part))?;
             normalize::services(&mut part, lookup.is_some())?;
         }
         tree.insert(section.into(), part);
@@ -107,7 +114,7 @@ mod tests {
     use super::*;
 
     fn version_of(text: &str) -> std::result::Result<String, String> {
-        parse("a.yml", text, None).map(|document| document.version).map_err(|error| error.to_string())
+        parse("a.yml", text, None, crate::Budget::default()).map(|document| document.version).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -132,7 +139,7 @@ mod tests {
     fn merge_keys_and_variables_are_applied() {
         let lookup = |name: &str| (name == "TAG").then(|| "2".to_owned());
         let text = "x-base: &base {image: 'web:$TAG'}\nservices:\n  web:\n    <<: *base\n    tty: true\n";
-        let document = parse("a.yml", text, Some(&lookup)).expect("the input is valid");
+        let document = parse("a.yml", text, Some(&lookup), crate::Budget::default()).expect("the input is valid");
         let web = &document.tree["services"]["web"];
         assert_eq!(web["image"], Value::from("web:2"));
         assert_eq!(web["tty"], Value::from(true));
@@ -146,7 +153,7 @@ x-b: &b {<<: *a, image: b}
 x-c: &c {<<: [{user: c}, *b], init: true}
 services: {s: {<<: *c, init: false, deploy: {<<: {<<: {replicas: 2}}}}}
 ";
-        let document = parse("a.yml", text, None).expect("the input is valid");
+        let document = parse("a.yml", text, None, crate::Budget::default()).expect("the input is valid");
         let expected: Value =
             serde_norway::from_str("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}").expect("the YAML is valid");
         assert_eq!(document.tree["services"]["s"], expected);

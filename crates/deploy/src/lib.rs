@@ -7,5 +7,7 @@
 //! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
 
 mod order;
+mod plan;
 
 pub use order::{OrderError, deploy_order};
+pub use plan::{count_tasks, describe_removal, describe_service, diff_services, with_network_names};

@@ -115,7 +115,7 @@ pub(super) fn check_ownership(view: &View, changes: &[Change]) -> Result<(), Den
 }
 
 /// Replaces the errors that name an object which the client must not see.
-fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
+pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
     let state = &view.state;
     let hides = |service: Option<&Arc<_>>| service.is_none_or(|service| !view.shows_service(service));
     let object = match &error {

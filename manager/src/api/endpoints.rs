@@ -8,6 +8,7 @@ use super::{
         audit, backup, diagnose, doctor, events, logs, networks, nodes, payloads, routes, services, sessions, stacks, swarm, tasks, users,
     },
     request::ApiRequest,
+    stacks::{convert, plan},
     status::ApiResult,
     summaries,
 };
@@ -50,6 +51,8 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/stacks", "stack.list", Right::Read, Read(stacks::list)),
     endpoint("GET", "/swarm/stacks/{id}", "stack.inspect", Right::Read, Read(stacks::inspect)),
     endpoint("POST", "/swarm/stacks/{id}/check", "stack.check", Right::Read, Read(stacks::check)),
+    endpoint("POST", "/swarm/stacks/{id}/convert", "stack.convert", Deploy, FanOutRead(|c, r, v| convert::convert(c, r, v).boxed())),
+    endpoint("POST", "/swarm/stacks/{id}/plan", "stack.plan", Deploy, FanOutRead(|c, r, v| plan::plan(c, r, v).boxed())),
     endpoint("POST", "/swarm/stacks/{id}/update", "stack.update", Cluster, Write(|c, r| stacks::update(c, r).boxed())),
     endpoint("DELETE", "/swarm/stacks/{id}", "stack.reset", Cluster, Write(|c, r| stacks::reset(c, r).boxed())),
     endpoint("GET", "/events", "event.list", Right::Read, Stream(events::stream)),
@@ -99,6 +102,11 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Whether it is a read that uses POST only for its body.
+    pub(super) fn is_preview(&self) -> bool {
+        matches!(self.action, "stack.check" | "stack.plan" | "stack.convert")
+    }
+
     const fn never_forwarded(self) -> Self {
         Self { accepts_forwarded: false, ..self }
     }
@@ -245,8 +253,8 @@ mod tests {
 
     #[test]
     fn only_reads_without_reachability_are_local() {
-        for Endpoint { method, path, handler, .. } in ENDPOINTS {
-            let changes_no_state = ["/swarm/backup", "/swarm/stacks/{id}/check", "/swarm/renew-expired"].contains(path);
+        for endpoint @ Endpoint { method, path, handler, .. } in ENDPOINTS {
+            let changes_no_state = endpoint.is_preview() || ["/swarm/backup", "/swarm/renew-expired"].contains(path);
             assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
             assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
         }

@@ -21,6 +21,7 @@ mod status;
 
 mod handlers;
 mod json_chunks;
+mod stacks;
 mod summaries;
 
 mod admission;

@@ -23,6 +23,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A header that this type reads also needs a place in `agent/src/gateway/backends/manager.rs`.
+#[derive(Clone)]
 pub(super) struct ApiRequest {
     /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.
     pub(super) target: String,

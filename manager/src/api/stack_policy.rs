@@ -3,9 +3,9 @@
 use crate::store::Store;
 use std::sync::Arc;
 use swarm_access::{Denial, View, check_quota};
-use swarm_state::{Change, Guard, Key, Object, State};
+use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{
-    Labels, StackPolicyId,
+    Actor, Labels, StackPolicyId,
     access::{StackPolicy, stack_of},
 };
 use tokio::sync::Mutex;
@@ -18,21 +18,35 @@ pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
 
 /// Appends the policy to `changes` if the write restricts the stack or takes from its quota. Otherwise returns a guard for the policy.
 pub(super) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
-    // A request stores at most one object of a stack. A removal needs no policy.
-    let written = changes.iter().find_map(|change| match change {
+    // One service of a batch may take what another one frees.
+    if changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_))).count() > 1 {
+        let mut after = view.state.clone();
+        // A conflict leaves the copy unchanged, and the proposal then reports it.
+        after.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.clone() }]);
+        return enforce_beside(view, &after, changes, only_scales);
+    }
+    enforce_beside(view, &view.state, changes, only_scales)
+}
+
+/// Like [`enforce`]. The objects that do not grow count as they are in `others`.
+pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+    // A request stores the objects of one stack. A removal needs no policy.
+    let written = changes.iter().filter_map(|change| match change {
         Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
         Change::Put { object, .. } if only_scales && object.as_service().is_some() => Some((object, object.stack().unwrap_or_default())),
         Change::Put { object, .. } => Some((object, object.stack()?)),
         Change::Delete { .. } => None,
     });
-    let Some((object, stack)) = written else { return Ok(None) };
+    let (mut objects, stacks): (Vec<_>, Vec<_>) = written.unzip();
+    let Some(&stack) = stacks.first() else { return Ok(None) };
+    objects.retain(|object| object.stack().unwrap_or_default() == stack);
     let is_admin = view.principal.is_cluster_admin();
     let is_stored = view.state.access().policy(stack).is_some();
     if is_admin && !is_stored {
         return Ok(None);
     }
     let mut policy = stored_or_new(&view.state, stack);
-    let takes_quota = check_quota(view, &policy, object)?;
+    let takes_quota = check_quota(view, others, &policy, &objects)?;
     if !is_admin && !only_scales && !policy.restricted {
         Arc::make_mut(&mut policy).restricted = true;
     } else if !takes_quota || !is_stored {

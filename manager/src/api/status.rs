@@ -172,6 +172,9 @@ pub enum ApiError {
     AccountWithoutStack,
     #[error(transparent)]
     Policy(#[from] PolicyError),
+    /// A stack cannot be deployed. The message names the objects at fault.
+    #[error("{message}")]
+    Stack { status: StatusCode, message: String },
     #[error("the request has more than {limit} {items}")]
     TooManyItems { items: &'static str, limit: usize },
     #[error(transparent)]
@@ -309,6 +312,10 @@ enum WireFormat {
 }
 
 impl ApiError {
+    pub(super) fn invalid_stack(message: String) -> Self {
+        Self::Stack { status: StatusCode::BAD_REQUEST, message }
+    }
+
     fn wire_format(&self) -> WireFormat {
         use GrpcCode::{
             AlreadyExists, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument, PermissionDenied, ResourceExhausted,
@@ -329,7 +336,7 @@ impl ApiError {
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Node { status, .. } => WireFormat::Plain(*status),
+            Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),
             Self::NodeResponse | Self::NodeLost => WireFormat::Plain(StatusCode::BAD_GATEWAY),
             Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
             Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),

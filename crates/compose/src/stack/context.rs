@@ -1,5 +1,6 @@
 //! Names, labels and looks up the objects of a stack during the conversion.
 
+use crate::budget::copy_cost;
 use crate::error::Result;
 use crate::node::Node;
 use crate::{LoadOptions, Project};
@@ -31,7 +32,7 @@ impl StackContext<'_> {
         labels
     }
 
-    pub(super) fn section(&self, name: &str) -> &BTreeMap<String, Node<'_>> {
+    pub(crate) fn section(&self, name: &str) -> &BTreeMap<String, Node<'_>> {
         static NONE: BTreeMap<String, Node<'static>> = BTreeMap::new();
         self.sections.get(name).unwrap_or(&NONE)
     }
@@ -41,7 +42,8 @@ impl StackContext<'_> {
     }
 
     /// Returns the object's `name`, else its external name, else its key with the stack prefix.
-    pub(super) fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
+    pub(crate) fn name_of(&self, key: &str, object: &Node<'_>) -> Result<String> {
+        self.load_options.budget.charge(|| copy_cost(&object.value["name"]) + copy_cost(&object.value["external"]))?;
         if let Some(name) = object.get("name") {
             return name.text();
         }

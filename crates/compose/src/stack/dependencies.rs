@@ -28,6 +28,7 @@ impl<'a> DependencyGraph<'a> {
             for (other, node) in entry_nodes(service)? {
                 let entry = DependencyEntry::parse(other, node)?;
                 if let Some(awaited) = context.object("services", &entry.key) {
+                    context.load_options.budget.charge(|| crate::budget::copy_cost(&awaited.value["healthcheck"]))?;
                     entry.check_condition(awaited)?;
                     entries.push(entry);
                 } else if entry.is_required && !entry.node.is_null() {

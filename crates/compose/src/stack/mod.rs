@@ -70,7 +70,7 @@ impl Project {
         unsupported::warnings(&self.context("", load_options)?)
     }
 
-    fn context<'a>(&'a self, namespace: &'a str, load_options: &'a LoadOptions<'a>) -> Result<StackContext<'a>> {
+    pub(crate) fn context<'a>(&'a self, namespace: &'a str, load_options: &'a LoadOptions<'a>) -> Result<StackContext<'a>> {
         let mut sections = BTreeMap::new();
         for name in ["services", "networks", "volumes", "secrets", "configs"] {
             let section = self.tree.get(name).unwrap_or(&Value::Null);

@@ -106,6 +106,7 @@ fn volume(context: &StackContext<'_>, key: &str, node: &Node<'_>, mut mount: Mou
     let Some(object) = context.object("volumes", &mount.source) else {
         return Err(ComposeError::service(key, format!("undefined volume {:?}", mount.source)));
     };
+    context.load_options.budget.charge(|| crate::budget::copy_cost(object.value))?;
     object.check_keys(&["name", "driver", "driver_opts", "labels", "external"])?;
     mount.source = context.name_of(&mount.source, object)?;
     if external(object)?.is_none() {

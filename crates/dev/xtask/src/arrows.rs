@@ -67,6 +67,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-state",
             "swarm-planner",
             "swarm-access",
+            "swarm-compose",
             "swarm-deploy",
             "swarm-summary",
             "swarm-routing",

@@ -5,6 +5,7 @@
 
 pub(crate) mod drain_preview;
 pub(crate) mod filters;
+pub(crate) mod placement_preview;
 mod rank;
 mod spread;
 pub(crate) mod standalone;

@@ -207,3 +207,22 @@ pub struct Violation {
     /// The grant that allows it. `None` if the spec must change.
     pub grant: Option<Grant>,
 }
+
+/// Lists the violations by object, and the command that grants what can be granted.
+#[must_use]
+pub fn format_violations(mut violations: Vec<Violation>, stack: &str) -> String {
+    violations.sort_by(|one, other| one.object.cmp(&other.object));
+    let mut lines = vec![format!("A deployer of stack {stack} may not use:")];
+    for of_object in violations.chunk_by(|one, other| one.object == other.object) {
+        lines.push(format!("  {}", of_object[0].object));
+        for Violation { field, message, grant, .. } in of_object {
+            lines.push(format!("    {field}: {message}{}", if grant.is_some() { "" } else { " (change the file)" }));
+        }
+    }
+    let extent = if violations.iter().all(|violation| violation.grant.is_some()) { "this" } else { "the rest" };
+    let grants = Grants(violations.into_iter().filter_map(|violation| violation.grant).collect());
+    if !grants.0.is_empty() {
+        lines.push(format!("\nAn admin grants {extent} with:\n  {}", grants.command(stack)));
+    }
+    lines.join("\n")
+}

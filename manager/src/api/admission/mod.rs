@@ -32,15 +32,16 @@ pub(super) async fn admit<S: StatelessSteps>(context: &Context, request: &ApiReq
     let mut write = S::decode(request)?.complete().validate(request)?;
     write.prepare(context).await?;
     let _lock = OptionFuture::from(write.lock(context).map(Mutex::lock)).await;
-    let plan_write = |view: &View| {
-        let state = &view.state;
-        let resolved = write.resolve(view, &request.target)?;
-        let guards = write.check(context, state, &resolved)?;
-        let mut plan = write.plan(state, resolved)?;
-        plan.guards.extend(guards);
-        Ok(plan)
-    };
-    commit(context, request, plan_write).await
+    commit(context, request, |view| plan_write(&write, context, view, &request.target)).await
+}
+
+/// Runs the steps that read the state.
+pub(super) fn plan_write<S: StatefulSteps>(write: &S, context: &Context, view: &View, target: &str) -> ApiResult<WritePlan<S::Output>> {
+    let resolved = write.resolve(view, target)?;
+    let guards = write.check(context, &view.state, &resolved)?;
+    let mut plan = write.plan(&view.state, resolved)?;
+    plan.guards.extend(guards);
+    Ok(plan)
 }
 
 /// The steps that depend only on the request.

@@ -23,14 +23,20 @@ impl StatelessSteps for CreateNetwork {
     }
 
     fn validate(self, _: &ApiRequest) -> ApiResult<ValidNetwork> {
-        unsupported::reject(unsupported::NETWORK, &self.spec)?;
-        Ok(ValidNetwork { checked: check_network(self.spec.clone())?, request: self.spec })
+        ValidNetwork::new(self.spec)
     }
 }
 
 pub(in crate::api) struct ValidNetwork {
     request: NetworkCreate,
     checked: CheckedNetwork,
+}
+
+impl ValidNetwork {
+    pub(in crate::api) fn new(request: NetworkCreate) -> ApiResult<Self> {
+        unsupported::reject(unsupported::NETWORK, &request)?;
+        Ok(Self { checked: check_network(request.clone())?, request })
+    }
 }
 
 impl StatefulSteps for ValidNetwork {

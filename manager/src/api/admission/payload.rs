@@ -21,12 +21,21 @@ impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
     type Valid = Arc<PayloadObject<K>>;
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
-        let spec: PayloadSpec = request.json()?;
-        // In a config, `Driver` is an unknown field and therefore ignored.
-        Ok(Self { spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec }, kind: PhantomData })
+        request.json().map(Self::new)
     }
 
     fn validate(self, _: &ApiRequest) -> ApiResult<Self::Valid> {
+        self.into_object()
+    }
+}
+
+impl<K: PayloadKind> CreatePayload<K> {
+    pub(in crate::api) fn new(spec: PayloadSpec) -> Self {
+        // In a config, `Driver` is an unknown field and therefore ignored.
+        Self { spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec }, kind: PhantomData }
+    }
+
+    pub(in crate::api) fn into_object(self) -> ApiResult<Arc<PayloadObject<K>>> {
         if self.spec.driver.is_some() {
             return Err(unsupported::SECRET_DRIVER.into());
         }
@@ -80,6 +89,10 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
 }
 
 impl<K> UpdatePayload<K> {
+    pub(in crate::api) fn new(spec: PayloadSpec, version: Version) -> Self {
+        Self { spec, version, follows_now: false, kind: PhantomData }
+    }
+
     /// Clients send back the spec that they read, which has no data for a secret.
     fn new_data(&self, stored: &PayloadSpec) -> Option<&Payload> {
         Some(&self.spec.data).filter(|data| !data.is_empty() && **data != stored.data)

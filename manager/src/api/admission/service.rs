@@ -1,16 +1,17 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, payload, proxy, random_names, service_spec, templates};
+use super::{StatefulSteps, StatelessSteps, api_port, payload, plan_write, proxy, random_names, service_spec, templates};
 use crate::api::{
     ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, stack_policy::restriction_warning, status::ApiResult,
 };
 use std::sync::Arc;
-use swarm_access::{Admission, View, complete_admin_limits, scaled_spec};
+use swarm_access::{Admission, PrincipalName, View, complete_admin_limits, scaled_spec};
 use swarm_planner::{choose_payload_versions, new_service_with, rollback_service, set_registry_auth, update_service_with};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
     ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
     access::{Right, stack_of},
+    deploy::PayloadVersions,
     validate::{ImageReference, PortHolder, check_ports_free},
 };
 use tokio::sync::Mutex;
@@ -21,6 +22,7 @@ const NAME_ATTEMPTS_MAX: usize = 20;
 pub(in crate::api) struct CreateService {
     spec: ServiceSpec,
     is_unnamed: bool,
+    step: Option<StackStep>,
     auth: Option<Arc<RegistryAuth>>,
 }
 
@@ -29,7 +31,7 @@ impl StatelessSteps for CreateService {
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec: ServiceSpec = request.json()?;
-        Ok(Self { is_unnamed: spec.name.is_empty(), spec, auth: registry_auth(request) })
+        Ok(Self { is_unnamed: spec.name.is_empty(), step: None, spec, auth: registry_auth(request) })
     }
 
     fn complete(mut self) -> Self {
@@ -64,7 +66,7 @@ impl StatefulSteps for CreateService {
             return Err(ApiError::ServiceExists(spec.name));
         }
         let spec = resolve_networks(view, spec)?;
-        proxy::check_service(view, &spec, None)?;
+        check_exposure(view, &spec, None, self.step.as_ref())?;
         let warning = restriction_warning(view, &spec.labels);
         Ok((spec, warning))
     }
@@ -75,7 +77,7 @@ impl StatefulSteps for CreateService {
     }
 
     fn plan(&self, state: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
-        let versions = choose_payload_versions(state, None, &spec, None);
+        let versions = choose_versions(state, None, &spec, self.step.as_ref());
         let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
         Ok(WritePlan::new(changes, (id, warning)))
@@ -88,6 +90,7 @@ pub(in crate::api) struct UpdateService {
     version: Version,
     auth: Option<Arc<RegistryAuth>>,
     uses_previous_auth: bool,
+    step: Option<StackStep>,
 }
 
 impl StatelessSteps for UpdateService {
@@ -101,7 +104,7 @@ impl StatelessSteps for UpdateService {
             "previous" => None,
             other => return Err(ApiError::RollbackOption(other.to_owned())),
         };
-        Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false })
+        Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false, step: None })
     }
 
     fn complete(self) -> Self {
@@ -144,7 +147,9 @@ impl StatefulSteps for UpdateService {
 
     fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
         let service = resolve::service(view, target)?;
-        let scaled = self.as_scaling(view, service);
+        let keeps_versions =
+            |spec: &_| choose_versions(&view.state, Some(service), spec, self.step.as_ref()) == service.current.payload_versions;
+        let scaled = self.as_scaling(view, service).filter(|spec| self.step.is_none() || keeps_versions(spec));
         if scaled.is_none() {
             view.principal.require(Right::Deploy)?;
         }
@@ -159,7 +164,7 @@ impl StatefulSteps for UpdateService {
         let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let spec = resolve_networks(view, spec)?;
-        proxy::check_service(view, &spec, Some(&service))?;
+        check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
         let may_roll_back = spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
         Ok(ResolvedUpdate {
             auth: self.choose_auth(view, &service, &spec),
@@ -184,7 +189,7 @@ impl StatefulSteps for UpdateService {
         } else {
             let versions = match service.previous.as_ref().filter(|_| self.spec.is_none()) {
                 Some(previous) => previous.payload_versions.clone(),
-                None => choose_payload_versions(state, Some(&service), &spec, None),
+                None => choose_versions(state, Some(&service), &spec, self.step.as_ref()),
             };
             update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
         };
@@ -228,6 +233,54 @@ impl UpdateService {
     }
 }
 
+/// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and configs.
+#[derive(Clone)]
+pub(in crate::api) enum StackStep {
+    /// The versions of the stack file. A pin overrides them.
+    Deploy(PayloadVersions),
+    /// Exactly the versions of an earlier revision.
+    Restore(PayloadVersions),
+}
+
+/// Admits a completed spec as a creation, or as an update of the service with its name. The caller checks the routes.
+pub(in crate::api) fn plan_stack_service(
+    context: &Context,
+    view: &View,
+    spec: ServiceSpec,
+    auth: Option<Arc<RegistryAuth>>,
+    step: StackStep,
+) -> ApiResult<WritePlan<(ServiceId, Option<String>)>> {
+    validate_stack_service(view, &spec)?;
+    let step = Some(step);
+    let Some(stored) = view.state.service_named(&spec.name) else {
+        return plan_write(&CreateService { spec, is_unnamed: false, auth, step }, context, view, "");
+    };
+    let update = UpdateService { spec: Some(spec), version: stored.version, auth, uses_previous_auth: false, step };
+    plan_write(&update, context, view, stored.id.as_str())
+}
+
+/// Checks a completed spec by itself.
+pub(in crate::api) fn validate_stack_service(view: &View, spec: &ServiceSpec) -> ApiResult<()> {
+    if view.principal.name != PrincipalName::Local {
+        templates::limit_count(spec)?;
+    }
+    service_spec::validate(spec)
+}
+
+fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec, step: Option<&StackStep>) -> PayloadVersions {
+    match step {
+        None => choose_payload_versions(state, existing, spec, None),
+        Some(StackStep::Deploy(versions)) => choose_payload_versions(state, existing, spec, Some(versions)),
+        Some(StackStep::Restore(versions)) => versions.clone(),
+    }
+}
+
+/// A deployment checks the routes of all its services together, because a route may move between them.
+fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, step: Option<&StackStep>) -> ApiResult<()> {
+    api_port::check_service(&view.state, spec)?;
+    if step.is_some() { Ok(()) } else { proxy::check_service(view, spec, existing) }
+}
+
 /// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only gets the default limits.
 fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> ApiResult<Option<Admission<'a>>> {
     let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))? else {
@@ -267,7 +320,7 @@ fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec
 }
 
 /// Rejects a malformed label unless `existing` already has it, because clients send all labels back when they scale a service.
-fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
     let (extensions, malformed) = Extensions::parse(&spec.labels);
     if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
         return Err(ApiError::AccountWithoutStack);
@@ -330,7 +383,7 @@ fn unused_name(state: &State) -> String {
     free.unwrap_or_else(|| format!("{}{}", random_names::name(rand::random()), rand::random::<u32>()))
 }
 
-fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
+pub(in crate::api) fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
     spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
 }
 

@@ -12,7 +12,11 @@ const LIMITS: Limits = Limits { steps_max: 100_000, bytes_max: 1 << 20, depth_ma
 const TEMPLATES_MAX: usize = 64;
 
 pub(super) fn check_count(subject: Subject, spec: &ServiceSpec) -> ApiResult<()> {
-    let Some(container) = spec.task_template.container_spec.as_ref().filter(|_| subject != Subject::Local) else { return Ok(()) };
+    if subject == Subject::Local { Ok(()) } else { limit_count(spec) }
+}
+
+pub(super) fn limit_count(spec: &ServiceSpec) -> ApiResult<()> {
+    let Some(container) = &spec.task_template.container_spec else { return Ok(()) };
     let paths = container.mounts.iter().flat_map(|mount| [&mount.source, &mount.target]);
     let volumes = container.mounts.iter().flat_map(|mount| &mount.volume_options);
     let options =

@@ -180,7 +180,7 @@ fn is_dangling(state: &State, network: &Network) -> bool {
 }
 
 /// Returns a warning for each network that is low on addresses once the service runs all its tasks.
-pub(super) fn address_shortage_warnings(state: &State, id: ServiceId) -> Vec<String> {
+pub(in crate::api) fn address_shortage_warnings(state: &State, id: ServiceId) -> Vec<String> {
     let Some(service) = state.service(id) else { return Vec::new() };
     let spec = &service.current.spec;
     let tasks = match (&spec.mode.replicated, &spec.mode.replicated_job) {

@@ -80,23 +80,23 @@ pub(crate) async fn update<K: PayloadKind>(context: &Context, request: &ApiReque
 }
 
 pub(crate) async fn remove<K: PayloadKind>(context: &Context, request: &ApiRequest) -> ApiResult {
-    let plan_write = |view: &View| {
-        let state = &view.state;
-        let object: &Arc<PayloadObject<K>> = resolve::payload(view, &request.target)?;
-        let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
-        changes.extend(remove_payload_versions(state, object.id.into()));
-        // Only the owner learns whether the object is in use.
-        check_ownership(view, &changes)?;
-        let services = services_using(state, object.id);
-        if !services.is_empty() {
-            return Err(ApiError::PayloadInUse { kind: K::NOUN, name: object.spec.name.clone(), services });
-        }
-        // The guard conflicts with a concurrent write that starts to use the object.
-        let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
-        Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
-    };
-    commit(context, request, plan_write).await?;
+    commit(context, request, |view| plan_removal::<K>(view, resolve::payload(view, &request.target)?)).await?;
     Ok(empty(StatusCode::NO_CONTENT))
+}
+
+pub(in crate::api) fn plan_removal<K: PayloadKind>(view: &View, object: &Arc<PayloadObject<K>>) -> ApiResult<WritePlan<()>> {
+    let state = &view.state;
+    let mut changes = vec![Change::delete(&K::into_object(Arc::clone(object)))];
+    changes.extend(remove_payload_versions(state, object.id.into()));
+    // Only the owner learns whether the object is in use.
+    check_ownership(view, &changes)?;
+    let services = services_using(state, object.id);
+    if !services.is_empty() {
+        return Err(ApiError::PayloadInUse { kind: K::NOUN, name: object.spec.name.clone(), services });
+    }
+    // The guard conflicts with a concurrent write that starts to use the object.
+    let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
+    Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
 }
 
 fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {

@@ -7,6 +7,7 @@ use crate::api::{
     request::ApiRequest,
     resolve::ResolveError,
     stack_policy,
+    stacks::plan::STACK_OBJECTS_MAX,
     status::{ApiResult, empty, json},
 };
 use http::StatusCode;
@@ -29,15 +30,12 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let stack = visible_stack(view, request)?;
     let mut objects: StackCheck = request.json()?;
-    if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > CHECKED_OBJECTS_MAX {
-        return Err(ApiError::TooManyItems { items: "objects in a check", limit: CHECKED_OBJECTS_MAX });
+    if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > STACK_OBJECTS_MAX {
+        return Err(ApiError::TooManyItems { items: "objects in a check", limit: STACK_OBJECTS_MAX });
     }
     objects.services = objects.services.into_iter().map(service_spec::complete).collect();
     json(StatusCode::OK, &check_stack(view, stack, &objects))
 }
-
-/// Bounds the time of a check and the size of its response.
-const CHECKED_OBJECTS_MAX: usize = 2000;
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update: StackPolicyUpdate = request.json()?;

@@ -42,6 +42,8 @@ const EXPECTATIONS: &str = "
     GET /swarm/stacks viewer 200 200
     GET /swarm/stacks/{id} viewer 200 404
     POST /swarm/stacks/{id}/check viewer 200 404
+    POST /swarm/stacks/{id}/convert deployer 200 403
+    POST /swarm/stacks/{id}/plan deployer 200 403
     POST /swarm/stacks/{id}/update root 200 403
     DELETE /swarm/stacks/{id} root 400 403
     GET /events viewer 200 200

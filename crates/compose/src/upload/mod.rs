@@ -1,0 +1,139 @@
+//! Converts a stack file for a client of the API. It reads only the files and the variables of the request.
+
+mod lines;
+
+use crate::budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
+use crate::error::Result;
+use crate::node::Node;
+use crate::stack::context::external;
+use crate::{ComposeError, LoadOptions, Project, Source, Stack, clean_path, load};
+use lines::LineIndex;
+use serde_norway::Value;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use swarm_types::ServiceSpec;
+use swarm_types::deploy::{ConvertRequest, Diagnostic, ObjectKind};
+
+/// The name of the text in messages.
+const FILE_NAME: &str = "the stack file";
+/// Suffices for several hundred services.
+const COST_MAX: usize = 48 << 20;
+const PATH_BYTES_MAX: usize = 1024;
+/// Further ones appear once these are cured.
+const DIAGNOSTICS_MAX: usize = 200;
+
+/// A request, and what its conversion may ask the cluster.
+pub struct Upload<'a> {
+    pub stack: &'a str,
+    pub request: &'a ConvertRequest,
+    /// Whether the stack has the secret or config with this name.
+    pub is_stored: &'a dyn Fn(ObjectKind, &str) -> bool,
+    /// Returns the reason for which the API would reject the spec.
+    pub find_error: &'a dyn Fn(&ServiceSpec) -> Option<String>,
+    /// The conversion fails once this returns true.
+    pub is_late: &'a dyn Fn() -> bool,
+}
+
+impl Upload<'_> {
+    /// Returns no stack if a diagnostic is an error.
+    #[must_use]
+    pub fn convert(&self) -> (Option<Stack>, Vec<Diagnostic>) {
+        let remaining = Cell::new(Some(COST_MAX));
+        let spend = |cost: usize| {
+            remaining.set(remaining.get().and_then(|remaining| remaining.checked_sub(cost)).filter(|_| !(self.is_late)()));
+            remaining.get().is_some()
+        };
+        let budget = Budget { spend: Some(&spend) };
+        let result = self.load_stack(budget);
+        // An exhausted budget hides files and variables, so it explains any other result.
+        if let Err(error) = budget.charge(|| 0) {
+            return (None, LineIndex::default().locate_error(&error));
+        }
+        remaining.set(Some(COST_MAX));
+        let lines = LineIndex::new(&self.request.text, budget);
+        let stack = match result {
+            Ok(stack) => stack,
+            Err(error) => return (None, lines.locate_error(&error)),
+        };
+        let mut diagnostics = Vec::new();
+        for spec in stack.spec.services.iter().map(|service| &service.spec) {
+            if let Err(error) = budget.charge(|| 0) {
+                return (None, lines.locate_error(&error));
+            }
+            if let Some(reason) = (self.find_error)(spec).filter(|_| diagnostics.len() < DIAGNOSTICS_MAX) {
+                diagnostics.extend(lines.locate_error(&ComposeError::service(&spec.name[self.stack.len() + 1..], reason)));
+            }
+        }
+        let is_valid = diagnostics.is_empty();
+        diagnostics.extend(stack.warnings.iter().flat_map(|warning| lines.locate_warning(warning)).take(DIAGNOSTICS_MAX));
+        (is_valid.then_some(stack), diagnostics)
+    }
+
+    fn load_stack(&self, budget: Budget<'_>) -> Result<Stack> {
+        let ConvertRequest { text, files, variables } = self.request;
+        let files: BTreeMap<_, _> = files.iter().map(|(path, data)| (file_key(Path::new(path)), data.bytes())).collect();
+        let pay = |cost: &dyn Fn() -> usize| budget.charge(|| VALUE_COST).and_then(|()| budget.charge(cost));
+        let read = |path: &Path| {
+            let file = (path.as_os_str().len() <= PATH_BYTES_MAX).then(|| files.get(&file_key(path))).flatten();
+            let data = file.ok_or("the file was not sent with the stack file")?;
+            pay(&|| data.len() + data.split(|byte| *byte == b'\n').count() * VALUE_COST).map_err(|error| error.to_string())?;
+            Ok(data.to_vec())
+        };
+        let lookup = |name: &str| variables.get(name).filter(|value| pay(&|| text_cost(value)).is_ok()).cloned();
+        let profiles = variables.get("COMPOSE_PROFILES").into_iter().flat_map(|list| list.split(','));
+        let profiles: Vec<_> = profiles.map(|name| budget.charge(|| COST_MAX / 1000).map(|()| name.to_owned())).collect::<Result<_>>()?;
+        let options = LoadOptions { variables: &lookup, read: &read, interpolate: true, profiles: &profiles, budget };
+        let mut project = load(&[Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() }], &options)?;
+        let services = Node::new("services", project.tree.get("services").unwrap_or(&Value::Null));
+        budget.charge(|| port_ranges_cost(services.value))?;
+        reject_relative_binds(&services)?;
+        self.keep_stored_data(&mut project, &options)?;
+        project.stack(self.stack, &options)
+    }
+
+    /// Gives empty data to each stored secret and config whose file or variable was not sent. A deployment then keeps the stored data.
+    fn keep_stored_data(&self, project: &mut Project, options: &LoadOptions<'_>) -> Result<()> {
+        let context = project.context(self.stack, options)?;
+        let mut kept = Vec::new();
+        for (section, kind) in [("secrets", ObjectKind::Secret), ("configs", ObjectKind::Config)] {
+            for (key, node) in context.section(section) {
+                let missing = match (node.get("file"), node.get("content"), node.get("environment")) {
+                    (Some(file), ..) if (options.read)(&project.path(&file.text()?)).is_err() => "file",
+                    (None, None, Some(name)) if (options.variables)(&name.text()?).is_none() => "environment",
+                    _ => continue,
+                };
+                if external(node)?.is_none() && (self.is_stored)(kind, &context.name_of(key, node)?) {
+                    kept.push((section, kind, key.clone(), missing));
+                }
+            }
+        }
+        for (section, kind, key, source) in kept {
+            if let Some(object) = project.tree.get_mut(section).and_then(|objects| objects.get_mut(&key)?.as_mapping_mut()) {
+                object.remove(source);
+                object.insert("content".into(), "".into());
+                project.warnings.push(format!("{section}.{key}.{source}: it was not sent, so the {kind} keeps its stored data"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Is equal for all spellings of a path. The imaginary folders keep `../a` apart from `a`.
+fn file_key(path: &Path) -> PathBuf {
+    clean_path(&Path::new("/\0/\0/\0/\0/\0/\0/\0/\0").join(path))
+}
+
+fn reject_relative_binds(services: &Node<'_>) -> Result<()> {
+    for volumes in services.entries()?.values().filter_map(|service| service.get("volumes")) {
+        for mount in volumes.items()? {
+            let is_bind = mount.get("type").map(|kind| kind.text()).transpose()?.is_some_and(|kind| kind.eq_ignore_ascii_case("bind"));
+            if let Some(source) = mount.get("source").filter(|_| is_bind)
+                && !source.text()?.starts_with('/')
+            {
+                return Err(source.invalid("must be an absolute path, because this stack file has no folder and no home"));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! Converts stack files as a manager does for its clients.
+
+use swarm_compose::{Stack, Upload};
+use swarm_types::deploy::{ConvertRequest, Diagnostic};
+
+/// The stack `shop` has the secret and the config `shop_stored`.
+fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (Option<Stack>, Vec<Diagnostic>) {
+    let request = ConvertRequest {
+        text: text.to_owned(),
+        files: files.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec().into())).collect(),
+        variables: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+    };
+    Upload { stack: "shop", request: &request, is_stored: &|_, name| name == "shop_stored", find_error: &|_| None, is_late: &|| false }
+        .convert()
+}
+
+fn error_of((stack, diagnostics): (Option<Stack>, Vec<Diagnostic>)) -> String {
+    assert!(stack.is_none() && diagnostics.len() == 1 && diagnostics[0].is_error, "{diagnostics:?}");
+    diagnostics[0].message.clone()
+}
+
+const WEB: &str = "services:\n  web:\n    image: web\n";
+
+#[test]
+fn each_error_and_warning_has_its_line() {
+    for (is_error, rest) in [
+        (true, "    user: a: b # here"),
+        (true, "    imagee: x # here"),
+        (true, "servces: {} # here"),
+        (true, "version: '2' # here"),
+        (true, "    deploy:\n      mode: replicated\n      \"replicas\": many # here"),
+        (true, "    ports:\n      - 80\n      - 80:http # here"),
+        (true, "    ports:\n      - 80\n      - published: 81 # here"),
+        (true, "    environment:\n      - A=1\n      - B=${B:?} # here"),
+        (true, "    networks:\n      - default\n      - back # here"),
+        (true, "    volumes:\n      - /a:/a\n      - data:/b # here"),
+        (true, "    volumes:\n      - /a:/a\n      - ./b:/b # here"),
+        (true, "    secrets:\n      - source: key # here"),
+        (true, "    env_file:\n      - ./web.env # here"),
+        (true, "    volumes_from: [db] # here"),
+        (true, "    extends: web # here"),
+        (true, "    depends_on:\n      - db # here\n  db:\n    image: db\n    depends_on: [web]"),
+        (true, "  db: # here\n    tty: true"),
+        (true, "    x-base: &base\n      tty: maybe # here\n    <<: *base"),
+        (true, "secrets:\n  new:\n    file: key # here"),
+        (false, "secrets:\n  stored:\n    file: key # here"),
+        (false, "configs:\n  stored:\n    environment: KEY # here"),
+        (false, "    container_name: web # here"),
+        (false, "    links: [db] # here"),
+        (false, "name: shop # here"),
+        (false, "    depends_on:\n      - db # here"),
+        (false, "    ports:\n      - 81:81\n      - 127.0.0.1:80:80 # here"),
+        (false, "volumes:\n  data: # here\n    external: {name: old}"),
+    ] {
+        let text = format!("{WEB}{rest}\n");
+        let line = text.lines().position(|line| line.ends_with("# here")).map(|index| index + 1);
+        let (stack, diagnostics) = convert(&text, &[], &[]);
+        assert_eq!((stack.is_none(), diagnostics.is_empty()), (is_error, false), "{text}{diagnostics:?}");
+        assert!(diagnostics.iter().all(|found| (found.is_error, found.line) == (is_error, line)), "{text}{diagnostics:?}");
+    }
+}
+
+#[test]
+fn sent_files_and_variables_are_read() {
+    let text = "include: [sub/web.yml]\nsecrets: {new: {file: ../key}, stored: {file: key}}";
+    let files = [
+        ("./sub/web.yml", "services: {web: {extends: {file: ../base.yml, service: base}, env_file: web.env}}"),
+        ("base.yml", "services: {base: {image: 'web:$TAG'}}"),
+        ("sub/web.env", "A=1\nTAG"),
+        ("../key", "value"),
+    ];
+    let spec = convert(text, &files, &[("TAG", "2")]).0.expect("the file is valid").spec;
+    let container = spec.services[0].spec.task_template.container_spec.as_ref().expect("a container");
+    assert_eq!((container.image.as_str(), container.env.join(" ").as_str()), ("web:2", "A=1 TAG=2"));
+    assert_eq!(Vec::from_iter(spec.secrets.iter().map(|secret| secret.data.bytes())), [&b"value"[..], b""]);
+}
+
+#[test]
+fn a_small_file_cannot_ask_for_much_work() {
+    let repeat = |count: usize, item: &dyn Fn(usize) -> String| Vec::from_iter((0..count).map(item)).join(", ");
+    let list = |count: usize, item: &str| vec![item; count].join(", ");
+    let words = "a ".repeat(5000);
+    let lines = "A=1\n".repeat(5000);
+    for rest in [
+        format!("x-a: &a {words}\nx-b: [{}]", list(50, "*a")),
+        format!("    command: [{}]", list(50, "$WORDS")),
+        format!("    env_file: [{}]", list(50, "{path: lines, required: false}")),
+        format!("    command: {words}\n{}", String::from_iter((0..50).map(|index| format!("  s{index}: {{extends: web}}\n")))),
+        format!("  db: {{extends: web, dns: [{}]}}", repeat(5000, &|index| index.to_string())),
+        format!("    volumes: [{}]\nvolumes: {{v: {{labels: [{}]}}}}", list(100, "'v:/v'"), list(2500, "a")),
+        "    ports: [1-65535]".to_owned(),
+        "    ports: [{target: 1, published: 1-65535}]".to_owned(),
+        format!("    labels: {{{}: a}}", "k".repeat(600)),
+        "#".repeat(1 << 20),
+    ] {
+        let error = error_of(convert(&format!("{WEB}{rest}"), &[("lines", &lines)], &[("WORDS", &words)]));
+        assert!(error.contains("too complex"), "{rest:.60}: {error}");
+    }
+    let nested = format!("{WEB}    user: {}{}", "${A:-".repeat(40), "}".repeat(40));
+    assert!(error_of(convert(&nested, &[], &[])).starts_with("invalid interpolation format"));
+    let chain = format!("services: {{{}}}", repeat(70, &|index| format!("s{index}: {{extends: s{}}}", index + 1)));
+    assert_eq!(error_of(convert(&chain, &[], &[])), "service s0: extends a chain of more than 64 services");
+}
+
+#[test]
+fn hundreds_of_services_are_within_the_budget() {
+    let variables = String::from_iter((0..20).map(|index| format!("      VARIABLE_{index}: value\n")));
+    let service = |index| format!("  s{index}:\n    image: web\n    command: [serve, --all]\n    environment:\n{variables}");
+    let (stack, diagnostics) = convert(&format!("services:\n{}", String::from_iter((0..400).map(service))), &[], &[]);
+    assert_eq!((stack.map(|stack| stack.spec.services.len()), diagnostics), (Some(400), Vec::new()));
+}

@@ -1,0 +1,59 @@
+//! Compares two specs of a service as an operator reads them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_access::{REDACTED, View};
+use swarm_planner::canonical_spec;
+use swarm_state::State;
+use swarm_types::{
+    NetworkId, ServiceSpec,
+    deploy::{FieldChange, PayloadVersions, diff_fields},
+};
+
+/// A spec, and the versions of its secrets and configs.
+type VersionedSpec<'a> = (&'a ServiceSpec, &'a PayloadVersions);
+
+/// Ignores how a client writes the same settings, and shows names instead of ids. Of a value that the view hides, it only names the field.
+#[must_use]
+pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>) -> Vec<FieldChange> {
+    let specs = [old.0, new.0].map(|spec| without_ids(&view.state, spec));
+    let mut shown = specs.clone();
+    shown.iter_mut().for_each(|spec| view.redact(&mut spec.task_template));
+    let mut changes = diff_fields(&shown[0], &shown[1]);
+    if shown != specs {
+        let mut hidden: BTreeSet<_> = diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
+        for change in &changes {
+            hidden.remove(&change.path);
+        }
+        changes.extend(hidden.into_iter().map(|path| FieldChange { path, old: Some(REDACTED.to_owned()), new: Some(REDACTED.to_owned()) }));
+    }
+    let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
+    changes.extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
+    changes
+}
+
+/// A network that no longer exists keeps its id.
+#[must_use]
+pub fn with_network_names(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
+    for config in &mut spec.task_template.networks {
+        if let Some(network) = NetworkId::parse(&config.target).ok().and_then(|id| state.network(id)) {
+            config.target.clone_from(&network.spec.name);
+        }
+    }
+    spec
+}
+
+fn without_ids(state: &State, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = with_network_names(state, canonical_spec(spec));
+    if let Some(container) = &mut spec.task_template.container_spec {
+        container.secrets.iter_mut().for_each(|secret| secret.secret_id.clear());
+        container.configs.iter_mut().for_each(|config| config.config_id.clear());
+    }
+    spec
+}
+
+fn versions_by_path((spec, versions): VersionedSpec<'_>) -> BTreeMap<String, u64> {
+    let Some(container) = &spec.task_template.container_spec else { return BTreeMap::new() };
+    let secrets = container.secrets.iter().map(|secret| ("Secret", &secret.secret_name, &secret.secret_id));
+    let configs = container.configs.iter().map(|config| ("Config", &config.config_name, &config.config_id));
+    secrets.chain(configs).map(|(kind, name, id)| (format!("{kind}Versions.{name}"), versions.get(id).copied().unwrap_or(1))).collect()
+}

@@ -1,0 +1,102 @@
+//! Says what a change of a service does to its tasks, and why.
+
+use super::diff::diff_services;
+use std::collections::BTreeSet;
+use swarm_access::View;
+use swarm_planner::{is_desired, is_up_to_date, replicas};
+use swarm_state::{Service, State};
+use swarm_types::{
+    ServiceSpec,
+    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions},
+};
+
+/// The plan of a new service shows only these fields. The stack file has the others.
+const NEW_SERVICE_FIELDS: [&str; 2] = ["TaskTemplate.ContainerSpec.Image", "EndpointSpec.Ports"];
+
+/// Describes a service of `after`, in which the planner has not run yet. Returns `None` if the deployment leaves it alone.
+#[must_use]
+pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<ObjectChange> {
+    let diff_from = |spec, versions| diff_services(after, (spec, versions), (&new.current.spec, &new.current.payload_versions));
+    let change = ObjectChange { kind: ObjectKind::Service, name: new.current.spec.name.clone(), ..ObjectChange::default() };
+    let Some(old) = before.service(new.id) else {
+        let mut fields = diff_from(&ServiceSpec::default(), &PayloadVersions::new());
+        fields.retain(|field| NEW_SERVICE_FIELDS.contains(&field.path.as_str()));
+        let effect = match new.current.spec.mode.replicated {
+            _ if new.job.is_some() => "runs the job".to_owned(),
+            Some(_) => format!("starts {}", count_tasks(replicas(new))),
+            None => "starts a task on each matching node".to_owned(),
+        };
+        return Some(ObjectChange { action: ObjectAction::Create, fields, effect, ..change });
+    };
+    let change = ObjectChange { id: old.id.to_string(), action: ObjectAction::Update, ..change };
+    if old.spec_version == new.spec_version {
+        return None;
+    }
+    let fields = diff_from(&old.current.spec, &old.current.payload_versions);
+    Some(ObjectChange { effect: describe_update(&after.state, old, new, &fields), fields, ..change })
+}
+
+/// Describes a service of `state` that is pruned.
+#[must_use]
+pub fn describe_removal(state: &State, service: &Service) -> ObjectChange {
+    let tasks = state.tasks_of_service(service.id).filter(|task| is_desired(task) && !task.status.state.is_terminal()).count();
+    ObjectChange {
+        kind: ObjectKind::Service,
+        name: service.current.spec.name.clone(),
+        id: service.id.to_string(),
+        action: ObjectAction::Remove,
+        fields: Vec::new(),
+        effect: format!("stops {}", count_tasks(tasks as u64)),
+    }
+}
+
+/// Returns a text such as "3 tasks".
+#[must_use]
+pub fn count_tasks(count: u64) -> String {
+    match count {
+        0 => "no task".to_owned(),
+        1 => "1 task".to_owned(),
+        _ => format!("{count} tasks"),
+    }
+}
+
+fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldChange]) -> String {
+    if new.job != old.job {
+        return format!("runs the job again, because {}", explain(fields).as_deref().unwrap_or("its spec changes"));
+    }
+    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !is_up_to_date(state, task));
+    let mut outdated = tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64;
+    let mut effects = Vec::new();
+    if new.current.spec.mode.replicated.is_some() {
+        let [from, to] = [old, new].map(replicas);
+        outdated = outdated.min(to);
+        effects.extend((from != to).then(|| format!("{} {}", if from < to { "adds" } else { "stops" }, count_tasks(from.abs_diff(to)))));
+    }
+    let reason = explain(fields).unwrap_or_else(|| "an earlier update is unfinished".to_owned());
+    effects.push(match outdated {
+        0 => "replaces no task".to_owned(),
+        _ => format!("replaces {}, because {reason}", count_tasks(outdated)),
+    });
+    effects.join(" and ")
+}
+
+/// Names the changes that reach a task.
+fn explain(fields: &[FieldChange]) -> Option<String> {
+    let name = |field: &FieldChange| {
+        Some(match field.path.split_once('.')? {
+            ("SecretVersions", name) => format!("secret {name}"),
+            ("ConfigVersions", name) => format!("config {name}"),
+            ("EndpointSpec", _) => "the endpoint".to_owned(),
+            ("Labels", label @ (swarm_types::access::API_LABEL | swarm_types::ROUTE_LABEL)) => format!("the label {label}"),
+            ("TaskTemplate", "ContainerSpec.Image") => "the image".to_owned(),
+            ("TaskTemplate", "ContainerSpec.Env") => "the environment".to_owned(),
+            ("TaskTemplate", path) => format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?),
+            _ => return None,
+        })
+    };
+    let names = Vec::from_iter(fields.iter().filter_map(name).collect::<BTreeSet<_>>());
+    Some(match names.split_last()? {
+        (only, []) => format!("{only} changes"),
+        (last, others) => format!("{} and {last} change", others.join(", ")),
+    })
+}

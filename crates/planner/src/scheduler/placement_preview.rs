@@ -1,0 +1,104 @@
+//! Predicts which tasks of new or changed services fit on no node, with the filters and the ranking of a pass.
+
+use super::{
+    NodeSource,
+    filters::{Filter, FilterFailures, PlacementRequest},
+};
+use crate::{
+    accounting::loads::Loads,
+    plan::PlacementFailure,
+    predicates::is_live,
+    service_status::{job_size, replicas},
+    spec_diff::is_up_to_date,
+    template::Templates,
+};
+use std::collections::BTreeSet;
+use swarm_state::{Service, State, Task};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
+
+/// Bounds the time of a preview. Further tasks count as fitting.
+const PLACEMENTS_MAX: usize = 20_000;
+
+/// Places the missing tasks of the stored services in this order, as if their outdated and surplus tasks had stopped.
+#[must_use]
+pub fn preview_placement(state: &State, services: &[ServiceId]) -> Vec<PlacementFailure> {
+    if services.is_empty() {
+        return Vec::new();
+    }
+    let mut preview = PlacementPreview { templates: Templates::default(), loads: Loads::default(), placements_left: PLACEMENTS_MAX };
+    state.specs().for_each(|spec| preview.templates.insert(spec));
+    state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
+    let changed: BTreeSet<_> = services.iter().collect();
+    let services: Vec<_> =
+        services.iter().filter_map(|id| state.service(*id)).map(|service| (service, kept_tasks(state, service))).collect();
+    let others = state.tasks().filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id))).map(|task| &**task);
+    for task in others.chain(services.iter().flat_map(|(_, kept)| kept).copied()) {
+        preview.loads.replace(None, Some(task), &preview.templates);
+    }
+    services.iter().filter_map(|(service, kept)| preview.place_service(state, service, kept)).collect()
+}
+
+fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
+    let tasks = state.tasks_of_service(service.id).filter(|task| task.node_id.is_some() && is_live(task) && is_up_to_date(state, task));
+    tasks.map(|task| &**task).take(concurrent_tasks(service).unwrap_or(usize::MAX)).collect()
+}
+
+/// Returns `None` for a global service or job.
+fn concurrent_tasks(service: &Service) -> Option<usize> {
+    let mode = &service.current.spec.mode;
+    let count = match mode.replicated_job.as_ref().map(job_size) {
+        Some((concurrent, total)) => concurrent.min(total),
+        None => mode.replicated.as_ref().map(|_| replicas(service))?,
+    };
+    Some(usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+struct PlacementPreview {
+    templates: Templates,
+    loads: Loads,
+    placements_left: usize,
+}
+
+impl PlacementPreview {
+    fn place_service(&mut self, state: &State, service: &Service, kept: &[&Task]) -> Option<PlacementFailure> {
+        let Self { templates, loads, placements_left } = self;
+        let request = PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
+        let mut task = Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);
+        task.service_id = Some(service.id);
+        task.status.state = TaskState::Assigned;
+        task.desired_state = TaskState::Running;
+        let mut assign = |loads: &mut Loads, (node, generic): (NodeId, Vec<_>)| {
+            *placements_left = placements_left.checked_sub(1)?;
+            task.node_id = Some(node);
+            task.generic_resources = generic.into();
+            loads.replace(None, Some(&task), templates);
+            Some(())
+        };
+        let mut failures = FilterFailures::default();
+        let mut unplaced = 0;
+        if let Some(count) = concurrent_tasks(service) {
+            unplaced = count - kept.len();
+            loads.sort();
+            let mut nodes = NodeSource::new(&request, loads, BTreeSet::new());
+            while unplaced > 0
+                && let Some(choice) = nodes.next(&request, loads, &mut failures)
+            {
+                assign(loads, choice)?;
+                unplaced -= 1;
+            }
+        } else {
+            let served: BTreeSet<_> = kept.iter().filter_map(|task| task.node_id).collect();
+            for node in state.nodes().filter(|node| !served.contains(&node.id()) && request.template.fits(node)) {
+                match request.check(node.id(), loads) {
+                    Ok(generic) => assign(loads, (node.id(), generic))?,
+                    Err(Filter::Ready) => {}
+                    Err(filter) => {
+                        failures.record(filter);
+                        unplaced += 1;
+                    }
+                }
+            }
+        }
+        (unplaced > 0).then(|| PlacementFailure { service: service.id, tasks: unplaced, reason: failures.explain() })
+    }
+}

@@ -1,0 +1,71 @@
+//! Converts a stack file for a client without a Compose parser. No file and no variable of this manager takes part.
+
+use super::{plan::require_stack, staging::fill_ids};
+use crate::api::{
+    ApiError, Context,
+    admission::{
+        service::{check_labels, validate_stack_service},
+        service_spec,
+    },
+    commit::require_cluster,
+    request::ApiRequest,
+    status::{ApiResult, json},
+    summaries::run_in_turn,
+};
+use http::StatusCode;
+use std::time::Duration;
+use swarm_access::View;
+use swarm_compose::Upload;
+use swarm_routing::check_route_labels;
+use swarm_types::{
+    ServiceSpec,
+    access::stack_of,
+    deploy::{ConvertRequest, ConvertResponse, ObjectKind},
+};
+use tokio::time::Instant;
+
+/// Ends a conversion that is slow although it is within its budget. The largest ordinary files need a fraction of a second.
+const CONVERSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `POST /swarm/stacks/{id}/convert`
+pub(in crate::api) async fn convert(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    require_stack(view, &request.target)?;
+    let request = request.clone();
+    let own_view = view.clone();
+    run_in_turn(context, &view.principal, move |_, _| json(StatusCode::OK, &convert_file(&own_view, &request.target, &request.json()?)))
+        .await?
+}
+
+fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertResponse {
+    let state = &view.state;
+    let is_stored = |kind, object: &str| {
+        let spec = match kind {
+            ObjectKind::Secret => state.secret_named(object).map(|secret| &secret.spec),
+            _ => state.config_named(object).map(|config| &config.spec),
+        };
+        spec.is_some_and(|spec| stack_of(&spec.labels) == Some(name))
+    };
+    let deadline = Instant::now() + CONVERSION_TIMEOUT;
+    let upload = Upload {
+        stack: name,
+        request,
+        is_stored: &is_stored,
+        find_error: &|spec| validate(view, spec).err().map(|error| error.to_string()),
+        is_late: &|| Instant::now() > deadline,
+    };
+    let (stack, diagnostics) = upload.convert();
+    ConvertResponse { stack: stack.map(|stack| stack.spec), diagnostics }
+}
+
+/// Finds the errors that depend on no other object. The plan finds the others.
+fn validate(view: &View, spec: &ServiceSpec) -> ApiResult<()> {
+    let mut spec = service_spec::complete(spec.clone());
+    // Validation needs ids, and the secrets and configs may not exist yet.
+    if let Some(container) = &mut spec.task_template.container_spec {
+        fill_ids(container, |name| Ok(name.to_owned()), |name| Ok(name.to_owned()))?;
+    }
+    validate_stack_service(view, &spec)?;
+    check_route_labels(&spec.labels).map_err(|error| ApiError::Routes(vec![error.to_string()]))?;
+    check_labels(&spec, None)
+}

@@ -1,0 +1,240 @@
+//! Stages a whole deployment and discards it, to learn what it changes and whether it is allowed.
+
+use super::staging::{ServiceStep, Staging};
+use crate::api::{
+    ApiError, Context,
+    admission::{proxy::stack_route_warnings, service_spec},
+    commit::require_cluster,
+    handlers::networks::address_shortage_warnings,
+    ineffective,
+    payload_kind::PayloadKind,
+    request::ApiRequest,
+    stack_policy,
+    status::{ApiResult, json},
+    summaries::run_in_turn,
+};
+use http::StatusCode;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use swarm_access::{Admission, Denial, View, check_stack};
+use swarm_deploy::{count_tasks, deploy_order, describe_removal, describe_service};
+use swarm_planner::{make_payload_current, preview_placement};
+use swarm_state::{Object, State};
+use swarm_types::{
+    ConfigId, Labels, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId, ServiceId,
+    access::{StackCheck, format_violations},
+    deploy::{DeployRequest, FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan, StackSpec, diff_fields},
+    validate::NAME_CHARS_MAX,
+};
+
+/// Bounds the time of a dry run and the size of its result.
+pub(in crate::api) const STACK_OBJECTS_MAX: usize = 2000;
+
+/// `POST /swarm/stacks/{id}/plan`
+pub(in crate::api) async fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    require_stack(view, &request.target)?;
+    let request = request.clone();
+    let own_view = view.clone();
+    run_in_turn(context, &view.principal, move |context, _| {
+        json(StatusCode::OK, &dry_run(context, &own_view, &request.target, &request.json()?, &PayloadVersions::new()).plan)
+    })
+    .await?
+}
+
+/// Checks that the stack is one of the client. The error does not depend on whether the stack exists.
+pub(super) fn require_stack(view: &View, stack: &str) -> ApiResult<()> {
+    if stack.len() > NAME_CHARS_MAX {
+        return Err(ApiError::invalid_stack(format!("the name of a stack has at most {NAME_CHARS_MAX} characters")));
+    }
+    Admission::of(view, &Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]), None)?;
+    Ok(())
+}
+
+pub(in crate::api) struct DryRun<'a> {
+    pub(in crate::api) plan: StackPlan,
+    /// Holds only the networks, secrets and configs.
+    pub(in crate::api) prepared: Staging<'a>,
+    /// Has an entry for each secret and config of the request.
+    pub(in crate::api) versions: PayloadVersions,
+    /// The state in which every service has its new spec, and none is pruned yet.
+    pub(in crate::api) outcome: State,
+    /// The status of the first error.
+    refusal: Option<StatusCode>,
+}
+
+/// A rollback passes the versions of secrets and configs that it has `restored`.
+pub(in crate::api) fn dry_run<'a>(
+    context: &'a Context,
+    view: &View,
+    stack: &str,
+    request: &DeployRequest,
+    restored: &PayloadVersions,
+) -> DryRun<'a> {
+    let prepared = Staging::new(context, view, stack);
+    let mut run = DryRun { plan: StackPlan::default(), prepared, versions: restored.clone(), outcome: view.state.clone(), refusal: None };
+    let Some(order) = run.record(check_request(view, stack, request)) else { return run };
+    run.plan.base = describe_base(&view.state, stack);
+    for network in &request.stack.networks {
+        let result = run.prepared.put_network(network);
+        if run.record(result).is_some() && view.state.network_named(&network.name).is_none() {
+            run.plan.changes.push(creation(ObjectKind::Network, &network.name));
+        }
+    }
+    run.stage_payloads::<SecretId>(&view.state, ObjectKind::Secret, &request.stack.secrets);
+    run.stage_payloads::<ConfigId>(&view.state, ObjectKind::Config, &request.stack.configs);
+    run.plan.warnings.append(&mut run.prepared.warnings);
+    // The services would only miss the refused objects.
+    if run.refusal.is_none() {
+        run.stage_services(view, request, &order);
+    }
+    run
+}
+
+impl DryRun<'_> {
+    /// Fails with all errors of the plan.
+    pub(in crate::api) fn accept(self) -> ApiResult<Self> {
+        let Some(status) = self.refusal else { return Ok(self) };
+        let message = format!("{}\n\nNothing was deployed.", self.plan.errors.join("\n"));
+        Err(if status == StatusCode::FORBIDDEN { Denial(message).into() } else { ApiError::Stack { status, message } })
+    }
+
+    fn record<T>(&mut self, result: ApiResult<T>) -> Option<T> {
+        if let Err(error) = &result {
+            self.refusal.get_or_insert(error.status());
+            self.plan.errors.push(error.to_string());
+        }
+        result.ok()
+    }
+
+    fn stage_payloads<K: PayloadKind>(&mut self, before: &State, kind: ObjectKind, specs: &[PayloadSpec]) {
+        for spec in specs {
+            let result = self.prepared.put_payload::<K>(spec);
+            let Some((id, version)) = self.record(result) else { continue };
+            let version = *self.versions.entry(id.to_string()).or_insert(version);
+            let mut change = creation(kind, &spec.name);
+            if let Some(old) = K::get(before, id) {
+                let [old_labels, labels] =
+                    [&old.spec, spec].map(|spec| PayloadSpec { labels: spec.labels.clone(), ..PayloadSpec::default() });
+                let mut fields = diff_fields(&old_labels, &labels);
+                let [old, new] = [before.current_payload_version(id.into()), version].map(|version| Some(version.to_string()));
+                fields.extend((old != new).then(|| FieldChange { path: "Version".to_owned(), old, new }));
+                if fields.is_empty() {
+                    continue;
+                }
+                change = ObjectChange { id: id.to_string(), action: ObjectAction::Update, fields, ..change };
+            }
+            self.plan.changes.push(change);
+        }
+    }
+
+    fn stage_services(&mut self, view: &View, request: &DeployRequest, order: &[usize]) {
+        let mut steps = Vec::new();
+        for spec in order.iter().map(|index| &request.stack.services[*index].spec) {
+            let auth = RegistryAuth::parse(request.registry_auth.get(&spec.name).map_or("", String::as_str));
+            self.plan.warnings.extend(auth.as_ref().err().map(|error| format!("service {}: {error}", spec.name)));
+            steps.push(ServiceStep { spec, auth: auth.ok().flatten().map(Arc::new), restored: None });
+        }
+        let mut staging = self.prepared.clone();
+        let pruned = if request.prune { staging.services_beside(&steps) } else { BTreeSet::new() };
+        let results = staging.put_each_service(&steps, &self.versions, &pruned);
+        let staged: Vec<_> = results.into_iter().filter_map(|result| self.record(result)).collect();
+        self.outcome = staging.state().clone();
+        self.describe_services(view, staging.view(), &staged, &pruned);
+
+        // The quota counts the data that is current.
+        for (id, version) in self.versions.clone() {
+            let changes = id.parse().ok().and_then(|id| make_payload_current(staging.state(), id, version, crate::now()));
+            self.record(staging.add(Vec::new(), changes.unwrap_or_default()));
+        }
+        // With an order, a service may grow before another one shrinks.
+        let is_ordered = request.stack.services.iter().any(|service| !service.depends_on.is_empty());
+        let others = if is_ordered { &view.state } else { &staging.state().clone() };
+        let result = stack_policy::enforce_beside(view, others, &mut staging.finish(()).changes, false).map_err(|Denial(reason)| {
+            let has_overlap = !pruned.is_empty() || (is_ordered && staged.iter().any(|(id, _)| view.state.service(*id).is_some()));
+            let note = if has_overlap { " (what this deployment frees counts until its end)" } else { "" };
+            Denial(reason + note).into()
+        });
+        self.record(result);
+    }
+
+    fn describe_services(&mut self, before: &View, after: &View, staged: &[(ServiceId, bool)], pruned: &BTreeSet<ServiceId>) {
+        let StackPlan { changes, images, warnings, .. } = &mut self.plan;
+        let state = &after.state;
+        let services: Vec<_> = staged.iter().filter_map(|(id, _)| state.service(*id)).map(|service| &**service).collect();
+        let mut own_warnings = stack_route_warnings(after, &services, pruned);
+        for service in &services {
+            let spec = &service.current.spec;
+            changes.extend(describe_service(&before.state, after, service));
+            images.extend(spec.task_template.container_spec.as_ref().map(|container| (spec.name.clone(), container.image.clone())));
+            own_warnings.extend(ineffective::service_warnings(state, spec).into_iter().map(|warning| (service.id, warning)));
+        }
+        let mut removals: Vec<_> = pruned.iter().filter_map(|id| Some(describe_removal(state, state.service(*id)?))).collect();
+        removals.sort_by(|one, other| one.name.cmp(&other.name));
+        changes.extend(removals);
+        let written: Vec<_> = staged.iter().filter(|(_, is_written)| *is_written).map(|(id, _)| *id).collect();
+        for failure in preview_placement(state, &written) {
+            own_warnings.push((failure.service, format!("{} would not fit: {}", count_tasks(failure.tasks as u64), failure.reason)));
+        }
+        let first = written.first().and_then(|id| state.service(*id));
+        warnings.extend(first.and_then(|service| stack_policy::restriction_warning(before, &service.current.spec.labels)));
+        warnings.extend(written.iter().flat_map(|id| address_shortage_warnings(state, *id)));
+        warnings.extend(
+            own_warnings.iter().filter_map(|(id, text)| Some(format!("service {}: {text}", state.service(*id)?.current.spec.name))),
+        );
+    }
+}
+
+fn creation(kind: ObjectKind, name: &str) -> ObjectChange {
+    ObjectChange { kind, name: name.to_owned(), action: ObjectAction::Create, ..ObjectChange::default() }
+}
+
+/// Returns the order of the services. The rules for a deployer precede all staging, so that no error reveals an object of another stack.
+fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult<Vec<usize>> {
+    require_stack(view, stack)?;
+    let StackSpec { networks, secrets, configs, services } = &request.stack;
+    if networks.len() + secrets.len() + configs.len() + services.len() > STACK_OBJECTS_MAX {
+        return Err(ApiError::TooManyItems { items: "objects", limit: STACK_OBJECTS_MAX });
+    }
+    if request.base.as_ref().is_some_and(|base| *base != describe_base(&view.state, stack)) {
+        let message = format!("stack {stack} has changed since the plan was made; plan it again");
+        return Err(ApiError::Stack { status: StatusCode::CONFLICT, message });
+    }
+    check_unique("network", networks.iter().map(|spec| (&spec.name, spec)))?;
+    check_unique("secret", secrets.iter().map(|spec| (&spec.name, spec)))?;
+    check_unique("config", configs.iter().map(|spec| (&spec.name, spec)))?;
+    check_unique("service", services.iter().map(|service| (&service.spec.name, service)))?;
+    if !view.principal.is_cluster_admin() {
+        let services = services.iter().map(|service| service_spec::complete(service.spec.clone())).collect();
+        let objects = StackCheck { services, networks: networks.clone(), secrets: secrets.clone(), configs: configs.clone() };
+        let violations = check_stack(view, stack, &objects);
+        if !violations.is_empty() {
+            return Err(Denial(format_violations(violations, stack)).into());
+        }
+    }
+    deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))
+}
+
+/// Two keys of a stack file may name one object if they agree.
+fn check_unique<'a, T: PartialEq + 'a>(kind: &str, mut specs: impl Iterator<Item = (&'a String, &'a T)>) -> ApiResult<()> {
+    let mut earlier = BTreeMap::new();
+    match specs.find(|(name, spec)| earlier.insert(name.to_lowercase(), *spec).is_some_and(|other| other != *spec)) {
+        Some((name, _)) => Err(ApiError::invalid_stack(format!("{kind} {name}: the stack defines it twice"))),
+        None => Ok(()),
+    }
+}
+
+/// A new or changed object raises the highest log index, and a removal alone lowers the count. Tasks and other stacks change neither.
+fn describe_base(state: &State, stack: &str) -> String {
+    let indexes = state.stack_objects(stack).filter_map(|object| match object {
+        Object::Service(service) => Some(service.spec_version.index),
+        Object::Network(network) if network.is_removed() => None,
+        object => Some(object.version().index),
+    });
+    let (count, highest) = indexes.fold((0, 0), |(count, highest), index| (count + 1, index.max(highest)));
+    // A deployment may have been accepted and not have written anything yet.
+    let deployments = state.stacks().named(stack).map_or(0, |stack| stack.deployment.number);
+    format!("{deployments}-{count}-{highest}")
+}
