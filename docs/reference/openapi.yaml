@@ -579,6 +579,38 @@ paths:
         "404": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/secret-versions:
+    get:
+      operationId: listSecretVersions
+      x-served-by: manager
+      summary: List the versions of secrets that services run
+      description: Serves `swarm secret ls`. New data goes to Docker's `POST /secrets/{id}/update`.
+      responses:
+        "200":
+          description: A secret without an entry is at version 1, and no visible service uses it.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: "#/components/schemas/PayloadUsage"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/config-versions:
+    get:
+      operationId: listConfigVersions
+      x-served-by: manager
+      summary: List the versions of configs that services run
+      description: Serves `swarm config ls`. New data goes to Docker's `POST /configs/{id}/update`.
+      responses:
+        "200":
+          description: A config without an entry is at version 1, and no visible service uses it.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: "#/components/schemas/PayloadUsage"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/routes:
     get:
       operationId: listRoutes
@@ -903,6 +935,16 @@ components:
     Id:
       type: string
       pattern: "^[0-9a-z]{25}$"
+    PayloadUsage:
+      type: object
+      required: [ID, Current, Services]
+      properties:
+        ID: {type: string}
+        Current: {type: integer, minimum: 1, description: The version that a new service gets.}
+        Services:
+          type: object
+          description: The versions in ascending order, by the name of a service.
+          additionalProperties: {type: array, items: {type: integer, minimum: 1}}
     RouteStatus:
       type: object
       description: A route, or a service whose labels have problems and define no route.

@@ -78,7 +78,7 @@ impl Fixture {
         let assign = Assignment {
             from: None,
             generation: Generation::of(self.generation),
-            specs: vec![spec(1, 0), spec(2, 8080), losses::spec_with_secret()],
+            specs: vec![spec(1, 0), spec(2, 8080), losses::spec_with_secret(), losses::spec_with_reload()],
             tasks: tasks.to_vec(),
             removed: vec![],
             specs_removed: vec![],

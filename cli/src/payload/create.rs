@@ -53,7 +53,7 @@ pub(super) async fn secret(args: &SecretCreateArgs, invocation: &Invocation, cli
         (Some(_), "") => Vec::new(),
         (Some(_), _) => return Err("when using secret driver secret data must be empty".into()),
         (None, "") => return Err("secret file is required".into()),
-        (None, file) => secret_bytes(file)?,
+        (None, file) => read_data(PayloadKind::Secret, file)?,
     };
     let spec = PayloadSpec {
         name: name.clone(),
@@ -93,9 +93,10 @@ fn driver_named(name: &str) -> Driver {
     Driver { name: name.to_owned(), ..Driver::default() }
 }
 
-fn secret_bytes(file: &str) -> CliResult<Vec<u8>> {
+/// Rejects an empty file.
+pub(super) fn read_data(kind: PayloadKind, file: &str) -> CliResult<Vec<u8>> {
     let shown = if file == "-" { "STDIN" } else { file };
-    match read(file, SECRET_BYTES_MAX) {
+    match read(file, if kind == PayloadKind::Secret { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX }) {
         Ok(bytes) if bytes.is_empty() => Err(CliError::new(format!("error reading from {shown}: data is empty"))),
         Ok(bytes) => Ok(bytes),
         Err(reason) => Err(CliError::new(format!("error reading from {shown}: {reason}"))),

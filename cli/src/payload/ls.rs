@@ -1,6 +1,6 @@
 //! `secret ls` and `config ls`.
 
-use super::PayloadKind;
+use super::{PayloadKind, versions::VersionList};
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::query::Filters;
@@ -24,7 +24,8 @@ pub(super) async fn secrets(flags: &ListFlags, cli: &Cli) -> CliResult {
     secrets.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     let format = flags.format(&cli.config.secret_format);
     let now = Timestamp::from_system(SystemTime::now());
-    print_rows(&SECRET_FORMATS, format, flags.is_quiet(), &header(), secrets.iter().map(|secret| secret_row(secret, now)))
+    let rows = secrets.iter().map(|secret| (secret.id.as_str(), secret_row(secret, now))).collect();
+    print_with_versions(PayloadKind::Secret, format, flags.is_quiet(), rows, cli).await
 }
 
 pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
@@ -32,7 +33,23 @@ pub(super) async fn configs(flags: &ListFlags, cli: &Cli) -> CliResult {
     configs.sort_by(|a, b| natural::compare(&a.spec.name, &b.spec.name));
     let format = flags.format(&cli.config.config_format);
     let now = Timestamp::from_system(SystemTime::now());
-    print_rows(&CONFIG_FORMATS, format, flags.is_quiet(), &header(), configs.iter().map(|config| config_row(config, now)))
+    let rows = configs.iter().map(|config| (config.id.as_str(), config_row(config, now))).collect();
+    print_with_versions(PayloadKind::Config, format, flags.is_quiet(), rows, cli).await
+}
+
+/// The output stays Docker's, unless the format names a column of versions, or the default table lists an object whose data has changed.
+async fn print_with_versions(kind: PayloadKind, format: &str, quiet: bool, rows: Vec<(&str, Row)>, cli: &Cli) -> CliResult {
+    let formats = if kind == PayloadKind::Secret { &SECRET_FORMATS } else { &CONFIG_FORMATS };
+    let is_default = format == "table" && !quiet;
+    if !is_default && !format.contains(".Version") && !format.contains(".Services") {
+        return print_rows(formats, format, quiet, &header(), rows.into_iter().map(|(_, row)| row));
+    }
+    let versions = VersionList::fetch(kind, cli).await?;
+    let extended = [formats.table, "{{.Version}}", "{{.Services}}"].join("\t");
+    let format = if is_default && rows.iter().any(|(id, _)| versions.has_changed(id)) { &extended } else { format };
+    let rows =
+        rows.into_iter().map(|(id, row)| row.column("Version", versions.current(id).to_string()).column("Services", versions.services(id)));
+    print_rows(formats, format, quiet, &header(), rows)
 }
 
 fn header() -> Header {
@@ -43,6 +60,8 @@ fn header() -> Header {
         ("CreatedAt", "CREATED"),
         ("UpdatedAt", "UPDATED"),
         ("Labels", "LABELS"),
+        ("Version", "VERSION"),
+        ("Services", "SERVICES"),
     ])
 }
 

@@ -3,6 +3,8 @@
 mod create;
 mod ls;
 mod pretty;
+mod update;
+mod versions;
 
 use crate::cli::Cli;
 use crate::command_line::Invocation;
@@ -14,12 +16,17 @@ use crate::render::list::ListArgs;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
+use update::UpdateArgs;
+use versions::VersionList;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum SecretCommand {
     /// Create a secret from a file or STDIN as content
     #[command(override_usage = "[OPTIONS] SECRET [file|-]")]
     Create(SecretCreateArgs),
+    /// Store a new version of a secret, and give it to its services
+    #[command(override_usage = "SECRET file|-")]
+    Update(UpdateArgs),
     /// List secrets
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),
@@ -36,6 +43,9 @@ pub(crate) enum ConfigCommand {
     /// Create a config from a file or STDIN
     #[command(override_usage = "[OPTIONS] CONFIG file|-")]
     Create(ConfigCreateArgs),
+    /// Store a new version of a config, and give it to its services
+    #[command(override_usage = "CONFIG file|-")]
+    Update(UpdateArgs),
     /// List configs
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),
@@ -79,6 +89,7 @@ impl PayloadKind {
 pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         SecretCommand::Create(args) => create::secret(&args, invocation, cli).await,
+        SecretCommand::Update(args) => update::run(PayloadKind::Secret, &args, invocation, cli).await,
         SecretCommand::Ls(args) => ls(PayloadKind::Secret, &args, invocation, cli).await,
         SecretCommand::Inspect(args) => inspect(PayloadKind::Secret, &args, invocation, cli).await,
         SecretCommand::Rm(args) => rm(PayloadKind::Secret, &args, invocation, cli).await,
@@ -88,6 +99,7 @@ pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, 
 pub(crate) async fn run_config(command: ConfigCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         ConfigCommand::Create(args) => create::config(&args, invocation, cli).await,
+        ConfigCommand::Update(args) => update::run(PayloadKind::Config, &args, invocation, cli).await,
         ConfigCommand::Ls(args) => ls(PayloadKind::Config, &args, invocation, cli).await,
         ConfigCommand::Inspect(args) => inspect(PayloadKind::Config, &args, invocation, cli).await,
         ConfigCommand::Rm(args) => rm(PayloadKind::Config, &args, invocation, cli).await,
@@ -109,12 +121,13 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
     let path = |name_or_id: &String| format!("{}/{}", kind.path(), escape(name_or_id));
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
+        let versions = VersionList::fetch(kind, cli).await?;
         for name_or_id in &args.objects {
             let json = cli.api.get_text(&path(name_or_id)).await?;
             let read = |error: DecodeError| CliError::new(error.to_string());
             text.push_str(&match kind {
-                PayloadKind::Secret => pretty::secret(&decode_response(json.as_bytes()).map_err(read)?),
-                PayloadKind::Config => pretty::config(&decode_response(json.as_bytes()).map_err(read)?),
+                PayloadKind::Secret => pretty::secret(&decode_response(json.as_bytes()).map_err(read)?, &versions),
+                PayloadKind::Config => pretty::config(&decode_response(json.as_bytes()).map_err(read)?, &versions),
             });
         }
         return print(&text);

@@ -1,6 +1,7 @@
 //! Deployments on three managers with the proxy on. Each check has its own stack, and removes it.
 
 mod order;
+mod versions;
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +13,11 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{swarm_stdout, words};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
-const CHECKS: &[Check<Cluster>] = &[("a stack serves its route after an election", order::route_survives_an_election)];
+const CHECKS: &[Check<Cluster>] = &[
+    ("a stack serves its route after an election", order::route_survives_an_election),
+    ("a changed secret rolls a service once, unless it is pinned", versions::services_roll_once_or_stay_pinned),
+    ("a reload writes in place and signals", versions::a_reload_writes_in_place_and_signals),
+];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("deployments", CheckOrder::Independent, set_up, CHECKS)]

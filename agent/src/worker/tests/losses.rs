@@ -91,6 +91,34 @@ async fn an_exited_container_has_its_files_while_the_node_holds_the_secret() {
     }
 }
 
+pub(super) fn spec_with_reload() -> SharedSpec {
+    let service_labels = [(swarm_types::RELOAD_LABEL.into(), "USR1".into())].into();
+    SharedSpec { id: spec(4, 0).id, service_labels, payload_versions: [(secret().id.to_string(), 2)].into(), ..spec_with_secret() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_waits_for_its_data_and_for_the_engine_across_a_restart() {
+    let mut fixture = Fixture::new().await;
+    let first = PayloadDelta { secrets: vec![secret()], ..PayloadDelta::default() };
+    fixture.assign_with(&[AssignedTask { spec: spec_with_secret().id, ..task(1) }], first).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    let tasks = [AssignedTask { spec: spec_with_reload().id, ..task(1) }];
+    fixture.assign(&tasks).await;
+    fixture.restart(true).await;
+    fixture.settle().await;
+    assert!(fixture.engine.state().reloads.is_empty());
+    fixture.engine.set_down(true);
+    let id = swarm_types::PayloadVersionId { payload: secret().id.into(), number: 2 };
+    let second = Arc::new(PayloadSpec { data: b"second".to_vec().into(), ..PayloadSpec::default() });
+    fixture.assign_with(&tasks, PayloadDelta { versions: vec![(id, second)], ..PayloadDelta::default() }).await;
+    fixture.settle().await;
+    fixture.engine.set_down(false);
+    fixture.settle().await;
+    assert_eq!(fixture.reaches(task(1).id, TaskState::Running).await.err, "");
+    let (files, signal) = fixture.engine.state().reloads[&task(1).id].clone();
+    assert_eq!((files[0].contents.bytes(), signal.as_deref()), (&b"second"[..], Some("USR1")));
+}
+
 struct SmallDisk(TempDir);
 
 impl SmallDisk {

@@ -59,6 +59,12 @@ pub(crate) struct ServiceFlags {
     /// Endpoint mode (vip or dnsrr) (default "vip")
     #[arg(long, value_name = "string", value_parser = parse::api_enum::<EndpointMode>)]
     pub(crate) endpoint_mode: Option<EndpointMode>,
+    /// Write new versions of secrets and configs into the running tasks, and send this signal ("" replaces the tasks)
+    #[arg(long, value_name = "string")]
+    pub(crate) reload_signal: Option<String>,
+    /// Keep the versions of secrets and configs until this text changes ("" follows new versions)
+    #[arg(long, value_name = "string")]
+    pub(crate) pin: Option<String>,
     /// Do not query the registry to resolve image digest and supported platforms
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(crate) no_resolve_image: Option<bool>,

@@ -43,6 +43,7 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     merge::log_driver(&flags.container, &mut task, lookup);
     let mut labels = pairs(&flags.label);
     merge_routes(&mut labels, &[], &flags.route)?;
+    merge::version_labels(&flags.service, &mut labels);
     Ok(ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
         labels,

@@ -13,12 +13,14 @@ use crate::service::flags::parse::pairs;
 use crate::service::flags::{ContainerFlags, generic_resource};
 use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
 use swarm_types::{
-    ContainerSpec, Driver, EndpointSpec, Limits, Placement, PortConfig, ResourceRequirements, Resources, ServiceSpec, TaskSpec,
+    ContainerSpec, Driver, EndpointSpec, Labels, Limits, PIN_LABEL, Placement, PortConfig, RELOAD_LABEL, ResourceRequirements, Resources,
+    ServiceSpec, TaskSpec,
 };
 
 pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> CliResult {
     merge_pairs(&mut spec.labels, &flags.label_rm, &flags.label_add);
     merge_routes(&mut spec.labels, &flags.route_rm, &flags.route_add)?;
+    version_labels(&flags.service, &mut spec.labels);
     merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;
     resources(&flags.resources, &mut spec.task_template);
     generic_resources(flags, &mut spec.task_template)?;
@@ -152,4 +154,15 @@ pub(super) fn log_driver(flags: &ContainerFlags, task: &mut TaskSpec, lookup: Lo
     };
     let options: Vec<String> = flags.log_opt.iter().map(|option| environment::inherit_value(option, lookup)).collect();
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
+}
+
+/// An empty value removes the label.
+pub(super) fn version_labels(flags: &ServiceFlags, labels: &mut Labels) {
+    for (name, value) in [(RELOAD_LABEL, &flags.reload_signal), (PIN_LABEL, &flags.pin)] {
+        match value.as_deref() {
+            Some("") => labels.remove(name),
+            Some(value) => labels.insert(name.to_owned(), value.to_owned()),
+            None => continue,
+        };
+    }
 }

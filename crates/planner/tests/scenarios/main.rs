@@ -12,4 +12,5 @@ mod random;
 mod restart;
 mod status;
 mod updates;
+mod versions;
 mod world;

@@ -78,7 +78,7 @@ async fn the_largest_config_is_stored() {
 }
 
 #[tokio::test]
-async fn only_labels_change_and_only_at_the_version_read() {
+async fn an_update_keeps_the_name_and_needs_the_version_read() {
     let world = World::new();
     for kind in ["secret", "config"] {
         create(&world, kind, "key", b"bytes").await;
@@ -87,10 +87,13 @@ async fn only_labels_change_and_only_at_the_version_read() {
         let version = before["Version"]["Index"].to_string();
         let (status, body) = world.post(&path("x"), &before["Spec"]).await;
         assert_eq!((status, message(&body)), (StatusCode::BAD_REQUEST, format!("invalid {kind} version").as_str()));
-        for other in [with(before["Spec"].clone(), "/Name", json!("other")), with(before["Spec"].clone(), "/Data", json!("AAAA"))] {
-            let (status, body) = world.post(&path(&version), &other).await;
-            let text = "rpc error: code = InvalidArgument desc = only updates to Labels are allowed";
-            assert_eq!((status, message(&body)), (StatusCode::BAD_REQUEST, text));
+        for (field, value, text) in [
+            ("/Name", json!("other"), "only updates to Labels are allowed"),
+            ("/Data", json!(STANDARD.encode(vec![1; 1_024_000])), "data must be larger than 0 and less than"),
+            ("/Templating", json!({"Name": "golang"}), "cannot change; use a new name"),
+        ] {
+            let (status, body) = world.post(&path(&version), &with(payload("key", b"new"), field, value)).await;
+            assert!(status == StatusCode::BAD_REQUEST && message(&body).contains(text), "{body}");
         }
         let labelled = with(before["Spec"].clone(), "/Labels", json!({"b": "2"}));
         assert_eq!(world.post(&path(&version), &labelled).await, (StatusCode::OK, Value::Null));
@@ -101,6 +104,7 @@ async fn only_labels_change_and_only_at_the_version_read() {
         assert_eq!(after["Spec"]["Labels"], json!({"b": "2"}));
     }
     assert_eq!(world.store.state().secret_named("key").map(|s| s.spec.data.bytes().to_vec()), Some(b"bytes".to_vec()));
+    assert_eq!(world.store.state().payload_versions().count(), 0, "no data and equal data make no version");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod quotas;
 mod routes;
 mod rules;
 mod updates;
+mod versions;
 
 use super::*;
 use swarm_protocol::{Subject, headers};

@@ -107,4 +107,9 @@ async fn a_certificate_needs_its_hosts() {
     denied(deployer.post(&path, &labeled).await, "--host a.test");
     grant(&world, "--host a.test").await;
     allowed(deployer.post(&path, &labeled).await);
+    let path = format!("/secrets/shop_tls/update?version={}", deployer.get("/secrets/shop_tls").await.1["Version"]["Index"]);
+    let other = swarm_pki::ServerCertificate::issue("b.test", &root.chain, &root.key, now).unwrap();
+    let renewed = with(labeled, "/Data", json!(swarm_types::Payload::from((other.chain + &other.key).into_bytes())));
+    denied(deployer.post(&path, &renewed).await, "--host b.test");
+    assert_eq!(world.post(&path, &with(renewed, "/Data", json!("AAAA"))).await.0, StatusCode::BAD_REQUEST);
 }

@@ -119,3 +119,30 @@ fn some_workers_are_listed_as_fallback_addresses() {
     assert!(fallback_addrs.contains(&"10.0.0.4:4242".to_owned()), "{fallback_addrs:?}");
     assert!(!fallback_addrs.iter().any(|addr| addr.starts_with("10.0.0.1:") || addr.starts_with("10.0.0.2:")), "{fallback_addrs:?}");
 }
+
+#[test]
+fn a_node_gets_only_the_versions_of_its_tasks() {
+    let mut world = World::default();
+    world.put(Actor::Operator, vec![payload(1), template(1), Object::Task(Arc::new(task(1, 1, 1, TaskState::Running)))]);
+    let objects = |changes: Vec<Change>| {
+        Vec::from_iter(changes.into_iter().filter_map(|change| if let Change::Put { object, .. } = change { Some(object) } else { None }))
+    };
+    world.put(Actor::Operator, objects(swarm_planner::stage_payload(&world.state, secret(1).into(), &vec![2].into()).1));
+    world.put(
+        Actor::Operator,
+        objects(swarm_planner::make_payload_current(&world.state, secret(1).into(), 2, Timestamp::default()).unwrap()),
+    );
+    let mut sent = SentAssignments::default();
+    let mut assign = |World { state, journal }: &mut World| {
+        let update = sent.network_update(journal, state, node(1));
+        sent.assign(state, node(1), update).unwrap()
+    };
+    let first = assign(&mut world);
+    assert_eq!((first.payloads.secrets[0].spec.data.bytes(), first.payloads.versions.len()), (&[1][..], 0));
+
+    let reloaded = SharedSpec { id: spec_id(2), payload_versions: [(secret(1).to_string(), 2)].into(), ..first.specs[0].clone() };
+    let moved = Task { spec: reloaded.id, ..Task::clone(world.state.task(first.tasks[0].id).unwrap()) };
+    world.put(Actor::Planner, vec![Object::Spec(Arc::new(reloaded)), Object::Task(Arc::new(moved))]);
+    let Assignment { tasks, payloads, .. } = assign(&mut world);
+    assert_eq!((tasks[0].spec, payloads.versions[0].1.data.bytes(), payloads.secrets_removed), (spec_id(2), &[2][..], vec![secret(1)]));
+}

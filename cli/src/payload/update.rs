@@ -1,0 +1,27 @@
+//! `secret update` and `config update`.
+
+use super::{PayloadKind, create::read_data, versions::VersionList};
+use crate::cli::Cli;
+use crate::command_line::Invocation;
+use crate::error::CliResult;
+use crate::output::print_line;
+use crate::query::escape;
+use swarm_types::{PayloadObject, PayloadSpec};
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct UpdateArgs {
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+/// Prints the current version. It does not wait for the services.
+pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
+    let data = read_data(kind, file)?.into();
+    let PayloadObject::<String> { id, version, spec, .. } = cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;
+    let before = VersionList::fetch(kind, cli).await?.current(&id);
+    let spec = PayloadSpec { data, ..spec };
+    cli.api.post_empty(&format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index), Some(&spec)).await?;
+    let after = VersionList::fetch(kind, cli).await?.current(&id);
+    print_line(&format!("{} is {} at version {after}", spec.name, if after == before { "unchanged" } else { "now" }))
+}
