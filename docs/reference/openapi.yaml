@@ -611,6 +611,47 @@ paths:
                 items: {$ref: "#/components/schemas/PayloadUsage"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/canary:
+    get:
+      operationId: inspectCanary
+      x-served-by: manager
+      summary: Describe the canary of a service
+      description: Serves `swarm service inspect --pretty`. The counts of requests are about ten seconds old.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200":
+          description: The canary, or `null` if none waits for its promotion.
+          content:
+            application/json:
+              schema:
+                type: [object, "null"]
+                properties:
+                  Stable: {$ref: "#/components/schemas/CanaryGroup"}
+                  Canary: {$ref: "#/components/schemas/CanaryGroup"}
+                  SharePercent: {type: [integer, "null"], description: The canary's share of the proxy's requests. Null without a route.}
+                  PromotesAt: {type: [string, "null"], format: date-time, description: The earliest time of an automatic promotion.}
+                  Tasks: {type: array, items: {type: string}, description: The ids of the canary tasks.}
+                  IsAutomatic: {type: boolean, description: Whether the leader promotes the canary without a client.}
+                  Message: {type: string, description: What the canary waits for.}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/promote:
+    post:
+      operationId: promoteCanary
+      x-served-by: manager
+      summary: Start the rolling update of a service to its canary
+      description: Serves `swarm service promote`. All canary tasks must run.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+        - {name: version, in: query, description: Fails the request if the spec has changed since this version., schema: {type: integer}}
+      responses:
+        "200": {description: The update has started.}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/routes:
     get:
       operationId: listRoutes
@@ -798,6 +839,14 @@ components:
       $ref: "#/components/responses/Error"
       description: This node is not a manager, or its manager is locked or not ready.
   schemas:
+    CanaryGroup:
+      type: object
+      properties:
+        Image: {type: string, description: The image of these tasks.}
+        Running: {type: integer, description: The number of running tasks.}
+        Desired: {type: integer, description: The desired number of tasks.}
+        Requests: {type: integer, description: The requests that the proxies have sent to them during the canary.}
+        FailedRequests: {type: integer, description: The failed connections and the responses with a status from 500 to 599.}
     Grant:
       type: object
       properties:

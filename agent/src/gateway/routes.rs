@@ -54,6 +54,8 @@ const ROUTES: &[Route] = &[
     route("GET", "/services/{name}/logs", HOST_CLUSTER, Read, Manager),
     route("POST", "/services/create", HOST_CLUSTER, Deploy, Manager),
     route("POST", "/services/{name}/update", HOST_CLUSTER, Deploy, UpdateService),
+    route("GET", "/swarm/services/{name}/canary", HOST_CLUSTER, Read, Manager),
+    route("POST", "/swarm/services/{name}/promote", HOST_CLUSTER, Deploy, Manager),
     route("DELETE", "/services/{name}", HOST_CLUSTER, Deploy, Manager),
     route("GET", "/tasks", HOST_CLUSTER, Read, Manager),
     route("GET", "/tasks/{name}", HOST_CLUSTER, Read, Manager),

@@ -72,7 +72,9 @@ impl UsageSampler {
         if timeout(ENGINE_WAIT, refresh).await.is_err() {
             tracing::debug!("the engine did not list its volumes in time for this usage report");
         }
-        let report = UsageReport { disk: self.storage.disk(), ..current.report_since(&previous) };
+        let canaries = self.networks.proxy.count_canary_requests().await;
+        let canaries = canaries.inspect_err(|error| tracing::debug!(error = chain(error), "could not count the requests of canaries"));
+        let report = UsageReport { disk: self.storage.disk(), canaries: canaries.unwrap_or_default(), ..current.report_since(&previous) };
         *previous = current;
         Some(report)
     }
@@ -113,6 +115,7 @@ impl Counters {
         UsageReport {
             host: self.host.zip(earlier.host).map(|(reading, earlier)| reading.usage_since(&earlier)),
             disk: None,
+            canaries: Vec::new(),
             tasks: self.tasks.iter().filter_map(|(id, reading)| Some((*id, reading.usage_since(earlier.tasks.get(id)?)))).collect(),
             requests: requests.map(|((start, old), (end, new))| compute_rates(old, new, *end - *start)).unwrap_or_default(),
         }

@@ -51,7 +51,7 @@ impl UsageSource for SyntheticHost {
         };
         let tasks: Vec<_> = self.running_tasks.lock().expect("the lock is not poisoned").iter().map(|id| (*id, usage(1))).collect();
         let disk = Some(DiskUsage { total_bytes: 100 << 30, used_bytes: 30 << 30 });
-        Box::pin(ready(Some(UsageReport { host: Some(usage(tasks.len() as u64 + 1)), disk, tasks, requests: Vec::new() })))
+        Box::pin(ready(Some(UsageReport { host: Some(usage(tasks.len() as u64 + 1)), disk, tasks, ..UsageReport::default() })))
     }
 
     fn volumes(&self) -> Option<Arc<VolumeList>> {

@@ -1,5 +1,6 @@
 //! Renders objects for the `ls`, `ps` and `inspect` commands.
 
+pub(crate) mod canary;
 pub(crate) mod image;
 pub(crate) mod inspect;
 pub(crate) mod lines;

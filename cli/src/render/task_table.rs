@@ -3,13 +3,14 @@
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::query::escape;
+use crate::render::canary::read_canary;
 use crate::render::image;
 use crate::render::list::{ago, capitalized, choose_format, print_rows};
 use futures_util::future::join;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_template::{Formats, Header, Row, ellipsis, natural};
-use swarm_types::{Node, Service, Task, Timestamp};
+use swarm_types::{Node, Service, Task, TaskId, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct TaskFlags {
@@ -47,11 +48,12 @@ const ERROR_WIDTH: usize = 30;
 struct Names {
     services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
+    canaries: BTreeSet<TaskId>,
 }
 
 pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) -> CliResult {
     let quiet = flags.quiet.unwrap_or_default();
-    let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, cli).await };
+    let names = if flags.no_resolve.unwrap_or_default() { Names::default() } else { resolve(&tasks, cli).await? };
     let format = choose_format(flags.format.as_deref(), &cli.config.tasks_format, quiet);
     let truncate = !flags.no_trunc.unwrap_or_default();
     let now = Timestamp::from_system(std::time::SystemTime::now());
@@ -68,12 +70,17 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
     print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, truncate, format.starts_with("table"), now))
 }
 
-/// Fetches the names with at most one request for services and one for nodes.
-async fn resolve(tasks: &[Task], cli: &Cli) -> Names {
+/// Fetches the names with at most one request for services, one for nodes, and one per canary.
+async fn resolve(tasks: &[Task], cli: &Cli) -> CliResult<Names> {
     let services: BTreeSet<String> = tasks.iter().filter_map(|task| task.service_id).map(|id| id.to_string()).collect();
     let nodes: BTreeSet<String> = tasks.iter().filter_map(|task| task.node_id).map(|id| id.to_string()).collect();
     let (services, nodes) = join(fetch_objects::<Service>("/services", &services, cli), fetch_objects::<Node>("/nodes", &nodes, cli)).await;
-    Names {
+    let mut canaries = BTreeSet::new();
+    for service in &services {
+        canaries.extend(read_canary(service, cli).await?.into_iter().flat_map(|status| status.tasks));
+    }
+    Ok(Names {
+        canaries,
         services: services.into_iter().map(|service| (service.id.to_string(), service.spec.name)).collect(),
         nodes: nodes
             .into_iter()
@@ -82,7 +89,7 @@ async fn resolve(tasks: &[Task], cli: &Cli) -> Names {
                 (node.id.to_string(), names.into_iter().find(|name| !name.is_empty()).unwrap_or_default())
             })
             .collect(),
-    }
+    })
 }
 
 // Errors are ignored because the object may have been removed. The table then shows its id.
@@ -103,6 +110,7 @@ fn rows(tasks: Vec<Task>, names: &Names, truncate: bool, indent: bool, now: Time
         .into_iter()
         .map(|(name, task)| {
             let shown = if indent && name == previous { format!(" \\_ {name}") } else { name.clone() };
+            let shown = if indent && names.canaries.contains(&task.id) { shown + " (canary)" } else { shown };
             previous = name;
             row(&shown, &task, names, truncate, now)
         })
@@ -160,7 +168,11 @@ mod tests {
     }
 
     fn names() -> Names {
-        Names { services: BTreeMap::from([("s".repeat(25), "web".into())]), nodes: BTreeMap::from([("n".repeat(25), "node-1".into())]) }
+        Names {
+            services: BTreeMap::from([("s".repeat(25), "web".into())]),
+            nodes: BTreeMap::from([("n".repeat(25), "node-1".into())]),
+            ..Names::default()
+        }
     }
 
     fn table(tasks: Vec<Task>, names: &Names, truncate: bool) -> String {

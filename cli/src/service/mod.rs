@@ -67,6 +67,9 @@ pub(crate) enum ServiceCommand {
     /// Scale one or multiple replicated services
     #[command(override_usage = "SERVICE=REPLICAS [SERVICE=REPLICAS...]")]
     Scale(ScaleArgs),
+    /// Update all tasks of a service to its canary
+    #[command(override_usage = "[OPTIONS] SERVICE")]
+    Promote(PromoteArgs),
     /// Revert changes to a service's configuration
     #[command(override_usage = "[OPTIONS] SERVICE")]
     Rollback(RollbackArgs),
@@ -173,6 +176,14 @@ pub(crate) struct RollbackArgs {
 }
 
 #[derive(clap::Args, Debug)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    wait: WaitFlags,
+    #[arg(hide = true)]
+    services: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     #[arg(hide = true)]
     services: Vec<String>,
@@ -224,6 +235,7 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             invocation.at_least_one_arg(&args.services)?;
             scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli).await
         }
+        ServiceCommand::Promote(args) => update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await,
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;
             match args.to {

@@ -1,8 +1,9 @@
-//! `service update`: merges the flags into the stored spec and waits for convergence unless detached.
+//! `service update` merges the flags into the stored spec, and `service promote` continues an update after its canary.
 
 use super::environment::process_variable;
-use super::flags::UpdateFlags;
+use super::flags::{UpdateFlags, WaitFlags};
 use super::payloads::{self, ReferenceChanges};
+use super::progress::WaitGoal;
 use super::{credentials, pin, progress, rollback, spec};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
@@ -12,7 +13,7 @@ use crate::query::escape;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_engine_api::decode_value;
-use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version};
+use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, canary::CanaryPolicy};
 
 /// The fields of a service that an update needs. Writes fail if the service changed after it was read.
 #[derive(Debug, Deserialize)]
@@ -98,5 +99,12 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         warn(&warning);
     }
     print_line(service)?;
-    progress::wait(service, flags.service.wait, cli).await
+    let goal = if CanaryPolicy::of(&after).count > 0 { WaitGoal::Verdict } else { WaitGoal::Convergence };
+    progress::wait_for(goal, service, flags.service.wait, cli).await
+}
+
+pub(super) async fn promote(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
+    cli.api.post_empty(&format!("/swarm/services/{}/promote", escape(service)), None::<&()>).await?;
+    print_line(service)?;
+    progress::wait_for(WaitGoal::Verdict, service, wait, cli).await
 }

@@ -1,4 +1,5 @@
-//! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an update are free.
+//! Counts what the specs of a stack use, and compares it with the quota. The extra tasks of an update are free, except for those of a
+//! canary.
 
 use crate::{
     Denial, View,
@@ -6,7 +7,7 @@ use crate::{
     grants::is_stack_name,
 };
 use std::collections::BTreeMap;
-use swarm_planner::{is_up_to_date, job_size, parse_constraints};
+use swarm_planner::{canary_count, is_up_to_date, job_size, parse_constraints};
 use swarm_state::{Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
@@ -88,7 +89,7 @@ fn growth_beside_old_tasks(
     old: &Service,
     new: &Service,
 ) -> impl Iterator<Item = (QuotaResource, u64)> {
-    let declared = spec_usage(state, Some(policy), &old.current.spec);
+    let declared = service_usage(state, Some(policy), old);
     let running = running_usage(state, policy, old);
     running_usage(state, policy, new)
         .into_iter()
@@ -161,7 +162,7 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
         let mut excesses: Vec<_> = old.map(|old| task_usage(Some(policy), &old.template, resource).saturating_sub(current)).collect();
         excesses.sort_unstable();
         let largest = excesses.into_iter().rev().take(usize::try_from(replicas).unwrap_or(usize::MAX));
-        (resource, largest.fold(current.saturating_mul(replicas), u64::saturating_add))
+        (resource, largest.fold(current.saturating_mul(replicas.saturating_add(canary_count(service))), u64::saturating_add))
     };
     [QuotaResource::Cpu, QuotaResource::Memory].into_iter().filter(|resource| policy.quota.contains_key(resource)).map(total).collect()
 }
@@ -181,12 +182,25 @@ fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a Servic
 
 fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) -> Amounts {
     match object {
-        Object::Service(service) => spec_usage(state, policy, &service.current.spec),
+        Object::Service(service) => service_usage(state, policy, service),
         Object::Network(network) if !network.is_removed() => [(QuotaResource::Networks, 1)].into(),
         Object::Secret(secret) => [(QuotaResource::SecretBytes, secret.spec.data.bytes().len() as u64)].into(),
         Object::Config(config) => [(QuotaResource::ConfigBytes, config.spec.data.bytes().len() as u64)].into(),
         _ => Amounts::new(),
     }
+}
+
+/// During a canary the replicas count with the larger of both specs, so neither a promotion nor a rollback needs more.
+fn service_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
+    let mut usage = Amounts::new();
+    service.active_specs().for_each(|stored| raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec)));
+    sum_amounts([usage, canary_usage(policy, service)].into_iter())
+}
+
+fn canary_usage(policy: Option<&StackPolicy>, service: &Service) -> Amounts {
+    let tasks = canary_count(service);
+    let total = |resource| (resource, task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks));
+    Amounts::from([(QuotaResource::Replicas, tasks), total(QuotaResource::Cpu), total(QuotaResource::Memory)])
 }
 
 /// Returns the CPU or the memory of one task. A template that is older than the quota may lack a limit, and counts with the default.

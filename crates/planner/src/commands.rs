@@ -1,6 +1,6 @@
 //! Turns API commands on services and nodes into changes of the state. The caller has validated the request.
 
-use crate::{defaults::duration, predicates::is_on_node};
+use crate::{canary::continue_or_start_canary, defaults::duration, predicates::is_on_node};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{
@@ -48,6 +48,7 @@ pub fn new_service_with(
         previous: None,
         update: None,
         rollout: None,
+        canary: None,
         updated_by: String::new(),
         revision: Default::default(),
         job: None,
@@ -95,6 +96,7 @@ pub fn update_service_with(
         Some(std::mem::replace(&mut updated.current, StoredSpec { spec: Arc::new(spec), template, registry_auth, payload_versions }));
     updated.update = None;
     updated.rollout = None;
+    continue_or_start_canary(service, &mut updated, now);
     updated.job = next_iteration(&updated, now);
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
@@ -132,6 +134,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     updated.previous = Some(std::mem::replace(&mut updated.current, previous));
     updated.updated_at = now;
     updated.rollout = None;
+    updated.canary = None;
     updated.job = next_iteration(&updated, now);
     // A job has no update status: it runs again with the previous spec.
     updated.update = updated.job.is_none().then(|| UpdateStatus {
@@ -212,7 +215,12 @@ pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoin
     after
 }
 
-fn new_template(service: ServiceId, spec: &ServiceSpec, payload_versions: &PayloadVersions, ids: &mut dyn IdSource) -> SharedSpec {
+pub(crate) fn new_template(
+    service: ServiceId,
+    spec: &ServiceSpec,
+    payload_versions: &PayloadVersions,
+    ids: &mut dyn IdSource,
+) -> SharedSpec {
     SharedSpec {
         id: SpecId::from_random(ids.random()),
         service_id: Some(service),

@@ -25,6 +25,7 @@ mod scheduler;
 
 // Changes and queries for the API and the dispatcher.
 mod attachments;
+mod canary;
 mod commands;
 mod payloads;
 mod revisions;
@@ -45,6 +46,10 @@ mod waiting;
 pub use allocator::addresses::{FreeAddresses, needs_ingress};
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
+pub use canary::{
+    CanaryError, CanaryJudge, ProxyReport, canary_count, canary_policy, canary_share, canary_status, canary_tasks, check_canary_spec,
+    check_canary_update, promote_canary,
+};
 pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, new_service_with, remove_node, remove_service, rollback_service, set_registry_auth,
     update_service, update_service_with,

@@ -291,8 +291,9 @@ impl Planner {
             // Another service may wait for a released port or address.
             self.loads.set_changed();
         }
-        let only_bookkeeping =
-            old.zip(new).is_some_and(|(old, new)| old.current == new.current && old.update == new.update && old.job == new.job);
+        let only_bookkeeping = old.zip(new).is_some_and(|(old, new)| {
+            old.current == new.current && old.update == new.update && old.job == new.job && old.stable() == new.stable()
+        });
         if only_bookkeeping {
             self.dirty_set.mark_service(id)
         } else {

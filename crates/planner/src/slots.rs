@@ -86,12 +86,13 @@ pub(crate) struct ServiceView {
     unplaced: BTreeSet<SlotKey>,
     failing: BTreeSet<SlotKey>,
     handovers: BTreeSet<SlotKey>,
+    canaries: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (by_number, by_node, unplaced, failing, handovers) = Default::default();
-        Self { by_number, by_node, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers }
+        let (by_number, by_node, unplaced, failing, handovers, canaries) = Default::default();
+        Self { by_number, by_node, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers, canaries }
     }
 }
 
@@ -115,6 +116,7 @@ impl ServiceView {
         set_membership(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
         set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
         set_membership(&mut self.handovers, key, slot.tasks.iter().any(|t| awaits_handover(t)));
+        set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
         if slot.tasks.is_empty() {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
@@ -151,8 +153,8 @@ impl ServiceView {
         numbered.chain(self.by_node.iter().map(|(node, slot)| (SlotKey::Node(*node), slot)))
     }
 
-    /// Returns the number of slots that count as replicas.
-    pub(crate) fn replica_count(&self) -> usize {
+    /// Returns the number of occupied slots, including those of canary tasks.
+    pub(crate) fn taken_count(&self) -> usize {
         self.taken
     }
 
@@ -173,6 +175,11 @@ impl ServiceView {
     /// Returns the slots with a task that awaits a handover.
     pub(crate) fn handovers(&self) -> &BTreeSet<SlotKey> {
         &self.handovers
+    }
+
+    /// Returns the slots whose newest task is a canary task.
+    pub(crate) fn canaries(&self) -> &BTreeSet<SlotKey> {
+        &self.canaries
     }
 
     pub(crate) fn is_empty(&self) -> bool {

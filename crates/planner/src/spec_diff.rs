@@ -5,9 +5,13 @@ use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount};
 
-/// Whether an update would keep the task. The tasks of a deleted service are not up to date.
+/// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not up to date.
 #[must_use]
 pub fn is_up_to_date(state: &State, task: &Task) -> bool {
+    !task.canary && has_current_spec(state, task)
+}
+
+pub(crate) fn has_current_spec(state: &State, task: &Task) -> bool {
     let Some(service) = task.service_id.and_then(|id| state.service(id)) else { return false };
     if let Some(job) = &service.job {
         return task.job_iteration == Some(job.job_iteration);

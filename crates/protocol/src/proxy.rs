@@ -4,7 +4,7 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc};
 use swarm_routing::Route;
-use swarm_types::{NetworkId, NodeId, ProxySpec, ServiceId, TaskId};
+use swarm_types::{NetworkId, NodeId, ProxySpec, ServiceId, TaskId, Timestamp, canary::CanaryCounts};
 
 /// Everything that one proxy serves. It has private keys, so no node writes it to disk. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -14,6 +14,7 @@ pub struct ProxyConfig {
     /// By [`Route::name`].
     pub routes: OrdMap<String, Arc<Route>>,
     pub tasks: OrdMap<TaskId, Arc<RoutedTask>>,
+    pub canaries: OrdMap<ServiceId, Arc<RoutedCanary>>,
     /// By the lower-case name that the certificate serves: a host, a wildcard such as `*.example.com`, or an IP address. The empty name
     /// serves the clients that no other name matches.
     pub certificates: OrdMap<String, Arc<KeyedCertificate>>,
@@ -33,6 +34,15 @@ pub struct RoutedTask {
     /// The TCP ports that the proxies may connect to.
     pub ports: BTreeSet<u16>,
     pub readiness: Readiness,
+}
+
+/// The tasks of a service that get a set share of its requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutedCanary {
+    /// A new value resets the counts.
+    pub started: Timestamp,
+    pub share_percent: u8,
+    pub tasks: BTreeSet<TaskId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +106,7 @@ pub struct ProxyDelta {
     pub spec: Option<Arc<ProxySpec>>,
     pub routes: MapDelta<String, Arc<Route>>,
     pub tasks: MapDelta<TaskId, Arc<RoutedTask>>,
+    pub canaries: MapDelta<ServiceId, Arc<RoutedCanary>>,
     pub certificates: MapDelta<String, Arc<KeyedCertificate>>,
     pub challenges: MapDelta<String, Arc<Challenge>>,
 }
@@ -108,17 +119,19 @@ impl ProxyConfig {
             spec: (self.spec != old.spec).then(|| Arc::clone(&self.spec)),
             routes: diff_maps(&old.routes, &self.routes),
             tasks: diff_maps(&old.tasks, &self.tasks),
+            canaries: diff_maps(&old.canaries, &self.canaries),
             certificates: diff_maps(&old.certificates, &self.certificates),
             challenges: diff_maps(&old.challenges, &self.challenges),
         }
     }
 
-    pub fn apply(&mut self, ProxyDelta { spec, routes, tasks, certificates, challenges }: ProxyDelta) {
+    pub fn apply(&mut self, ProxyDelta { spec, routes, tasks, canaries, certificates, challenges }: ProxyDelta) {
         if let Some(spec) = spec {
             self.spec = spec;
         }
         patch_map(&mut self.routes, routes);
         patch_map(&mut self.tasks, tasks);
+        patch_map(&mut self.canaries, canaries);
         patch_map(&mut self.certificates, certificates);
         patch_map(&mut self.challenges, challenges);
     }
@@ -134,19 +147,26 @@ pub enum ToProxy {
     },
     Metrics,
     RequestCounts,
+    CanaryCounts,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromProxy {
     /// The first frame of a connection. It has the value of the flag `--launch-id`.
-    Hello { launch_id: String },
+    Hello {
+        launch_id: String,
+    },
     /// The proxy serves the updates up to `seq`. The tasks that they took out of service have answered their requests, or had two seconds
     /// for it. `problems` tells the operator which parts of the current configuration the proxy cannot use.
-    Applied { seq: u64, problems: Vec<String> },
+    Applied {
+        seq: u64,
+        problems: Vec<String>,
+    },
     /// An OpenMetrics text.
     Metrics(String),
     /// Omits the routes without requests.
     RequestCounts(Vec<RequestCount>),
+    CanaryCounts(Vec<(ServiceId, CanaryCounts)>),
 }
 
 /// The requests since the proxy first served a route.

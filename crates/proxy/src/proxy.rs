@@ -87,7 +87,7 @@ impl Proxy {
             if !delta.certificates.is_empty() || !delta.challenges.is_empty() {
                 Arc::make_mut(&mut next.certificates).apply(&delta);
             }
-            self.upstream.tasks.apply(delta.tasks, || self.snapshot.store(Arc::new(next)));
+            self.upstream.tasks.apply(delta.tasks, delta.canaries, || self.snapshot.store(Arc::new(next)));
             *is_configured = true;
         });
     }

@@ -220,6 +220,9 @@ pub struct Service {
     /// Present only while an update runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
+    /// Present only while an update waits for its promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Canary>,
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
@@ -234,6 +237,23 @@ pub struct Service {
 }
 
 impl Service {
+    /// Returns the spec that the replicas keep during a canary.
+    #[must_use]
+    pub fn stable(&self) -> Option<&StoredSpec> {
+        self.canary.and(self.previous.as_ref())
+    }
+
+    /// Returns the specs from which the planner creates tasks.
+    pub fn active_specs(&self) -> impl Iterator<Item = &StoredSpec> {
+        std::iter::once(&self.current).chain(self.stable())
+    }
+
+    /// Returns the spec that a successor of the task gets.
+    #[must_use]
+    pub fn spec_for(&self, task: &Task) -> &StoredSpec {
+        self.stable().filter(|_| !task.canary).unwrap_or(&self.current)
+    }
+
     /// Whether the current or the previous spec has the label with this value.
     #[must_use]
     pub fn has_stored_label(&self, name: &str, value: &str) -> bool {
@@ -260,6 +280,13 @@ impl Named for Service {
     fn name(&self) -> Option<&str> {
         Some(&self.current.spec.name)
     }
+}
+
+/// An update whose spec runs only in extra tasks. The service's previous spec is the stable one, with the current count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// Identifies the canary in the counts of the proxies. An update that replaces the extra tasks changes it.
+    pub started: Timestamp,
 }
 
 /// The updater's record of a running update, which survives a leader change.
@@ -321,6 +348,9 @@ pub struct Task {
     /// Whether an update created the task and therefore monitors it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_update: bool,
+    /// Whether this is an extra task of a canary. Its slot counts as no replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub canary: bool,
     /// The leader's time of the first `running` report. An update's monitor period counts from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
@@ -433,6 +463,7 @@ impl Task {
             failures: ThinVec::new(),
             replaced: false,
             by_update: false,
+            canary: false,
             running_since: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,

@@ -178,6 +178,9 @@ pub(crate) struct SpecComparisons {
 
 impl SpecComparisons {
     pub(crate) fn is_up_to_date(&mut self, state: &State, task: &Task) -> bool {
+        if task.canary {
+            return true; // The planner stops an outdated one at once.
+        }
         if task.job_iteration.is_some() {
             return is_up_to_date(state, task);
         }

@@ -5,6 +5,7 @@
 use crate::{
     Labels, ROUTE_LABEL, Release,
     access::{API_LABEL, ServiceAccount},
+    canary::{self, CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy},
 };
 
 /// Names the signal that follows a new version of a secret or config. The tasks then keep running.
@@ -23,6 +24,7 @@ pub struct Extensions {
     pub service_account: Option<ServiceAccount>,
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
     pub reload_signal: Option<&'static str>,
+    pub canary: CanaryPolicy,
 }
 
 struct Label {
@@ -59,6 +61,28 @@ const LABELS: &[Label] = &[
             let name = value.strip_prefix("SIG").unwrap_or(&value);
             RELOAD_SIGNALS.into_iter().find(|signal| *signal == name).map(|signal| extensions.reload_signal = Some(signal))
         },
+    },
+    Label {
+        name: CANARY_LABEL,
+        since: Release::FIRST,
+        expected: "a number of tasks from 0 to 100",
+        parse: |extensions, value| {
+            value.parse().ok().filter(|count| *count <= canary::COUNT_MAX).map(|count| extensions.canary.count = count)
+        },
+    },
+    Label {
+        name: CANARY_AUTO_LABEL,
+        since: Release::FIRST,
+        expected: "a duration of up to 24h, such as 2m",
+        parse: |extensions, value| {
+            canary::parse_period(value).map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
+        },
+    },
+    Label {
+        name: CANARY_SHARE_LABEL,
+        since: Release::FIRST,
+        expected: "a percentage from 1 to 99",
+        parse: |extensions, value| canary::parse_share(value).map(|percent| extensions.canary.share_percent = Some(percent)),
     },
     route_label(ROUTE_LABEL),
     route_label("swarm.route.middlewares"),

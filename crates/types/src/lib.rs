@@ -21,6 +21,7 @@ pub mod text_enum;
 pub mod time;
 
 pub mod access;
+pub mod canary;
 pub mod capabilities;
 pub mod deploy;
 pub mod limits;

@@ -65,6 +65,8 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/services/{id}/logs", "service.logs", Logs, Read(logs::service_logs)),
     endpoint("POST", "/services/create", "service.create", Deploy, Write(|c, r| services::create(c, r).boxed())),
     endpoint("POST", "/services/{id}/update", "service.update", Scale, Write(|c, r| services::update(c, r).boxed())),
+    endpoint("GET", "/swarm/services/{id}/canary", "service.canary", Right::Read, Read(services::inspect_canary)),
+    endpoint("POST", "/swarm/services/{id}/promote", "service.promote", Deploy, Write(|c, r| services::promote(c, r).boxed())),
     endpoint("DELETE", "/services/{id}", "service.remove", Deploy, Write(|c, r| services::remove(c, r).boxed())),
     endpoint("GET", "/tasks", "task.list", Right::Read, Read(tasks::list)),
     endpoint("GET", "/tasks/{id}", "task.inspect", Right::Read, Read(tasks::inspect)),

@@ -171,6 +171,8 @@ pub enum ApiError {
     #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
     AccountWithoutStack,
     #[error(transparent)]
+    Canary(#[from] swarm_planner::CanaryError),
+    #[error(transparent)]
     Policy(#[from] PolicyError),
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
@@ -351,6 +353,7 @@ impl ApiError {
             | Self::AmbiguousNetwork { .. }
             | Self::Malformed(_)
             | Self::AccountWithoutStack
+            | Self::Canary(_)
             | Self::Policy(_)
             | Self::TooManyItems { .. }
             | Self::InvalidNodeField { .. }

@@ -141,6 +141,7 @@ async fn start(
         addresses_rx: addresses.subscribe(),
         findings_tx: watch::Sender::default(),
     };
+    let usage = context.usage.clone();
     let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
@@ -192,6 +193,7 @@ async fn start(
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
                 loops.spawn("versions of secrets and configs", crate::payload_loop::run(store.clone()));
                 loops.spawn("usage reports", collect_usage);
+                loops.spawn("canaries", crate::canary_loop::run(store.clone(), move |state, service| usage.canary_traffic(state, service)));
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
                 let dispatcher = dispatcher.clone();

@@ -22,6 +22,6 @@ mod status;
 mod tests;
 
 pub(crate) use monitoring::{add_route_metrics, check_routes};
-pub(crate) use routes::{changes_restriction, compile_routes, compile_specs, runs_on, web_ui};
+pub(crate) use routes::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};
 pub(crate) use status::visible_routes;

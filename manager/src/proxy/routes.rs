@@ -53,6 +53,11 @@ pub(crate) fn runs_on(proxy: &ProxySpec, node: &Node) -> bool {
     proxy.enabled && proxy.constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|constraint| constraint.matches(node)))
 }
 
+/// Whether the proxies split and count the requests of the service.
+pub(crate) fn has_routed_canary(state: &State, service: &swarm_state::Service) -> bool {
+    service.canary.is_some() && state.proxy().is_some() && swarm_routing::has_routing_labels(&service.current.spec.labels)
+}
+
 pub(super) fn has_ready_node(state: &State, proxy: &ProxySpec) -> bool {
     state.nodes().any(|node| node.api.status.state == NodeState::Ready && runs_on(proxy, node))
 }

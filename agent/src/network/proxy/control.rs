@@ -5,6 +5,7 @@ use swarm_protocol::{
     FrameDecoder, FrameError, encode,
     proxy::{FromProxy, RequestCount, ToProxy},
 };
+use swarm_types::{ServiceId, canary::CanaryCounts};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::UnixStream,
@@ -73,6 +74,11 @@ pub(super) async fn read_metrics(socket: &Path) -> Result<String, ControlError> 
 
 pub(super) async fn count_requests(socket: &Path) -> Result<Vec<RequestCount>, ControlError> {
     let FromProxy::RequestCounts(counts) = query(socket, &ToProxy::RequestCounts).await? else { return Err(ControlError::Unexpected) };
+    Ok(counts)
+}
+
+pub(super) async fn count_canary_requests(socket: &Path) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
+    let FromProxy::CanaryCounts(counts) = query(socket, &ToProxy::CanaryCounts).await? else { return Err(ControlError::Unexpected) };
     Ok(counts)
 }
 

@@ -25,7 +25,7 @@ use swarm_protocol::{
     Generation,
     proxy::{FromProxy, ProxyConfig, ProxyDelta, RequestCount, ToProxy},
 };
-use swarm_types::{Backoff, ProxySpec, limits::truncate_status_text};
+use swarm_types::{Backoff, ProxySpec, ServiceId, canary::CanaryCounts, limits::truncate_status_text};
 use tokio::{
     process::Child,
     sync::watch,
@@ -64,6 +64,11 @@ impl ProxyHandle {
     pub(crate) async fn count_requests(&self) -> Result<Vec<RequestCount>, ControlError> {
         let is_desired = self.status_rx.borrow().is_desired == Some(true);
         if is_desired { control::count_requests(&self.socket).await } else { Ok(Vec::new()) }
+    }
+
+    pub(crate) async fn count_canary_requests(&self) -> Result<Vec<(ServiceId, CanaryCounts)>, ControlError> {
+        let is_desired = self.status_rx.borrow().is_desired == Some(true);
+        if is_desired { control::count_canary_requests(&self.socket).await } else { Ok(Vec::new()) }
     }
 
     /// Returns the lines of an OpenMetrics text without its end marker, or `None` if this node should run no proxy.

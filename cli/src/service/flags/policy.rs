@@ -1,8 +1,12 @@
 //! Update and rollback policy flags that `service create` and `service update` share.
 
 use crate::command_line::values;
+use crate::error::CliResult;
 use crate::service::flags::parse;
-use swarm_types::{FailureAction, Nanos, UpdateConfig, UpdateOrder};
+use swarm_types::{
+    FailureAction, Labels, Nanos, UpdateConfig, UpdateOrder,
+    canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
+};
 
 /// The default monitoring period that the docker CLI sends.
 const MONITOR: Nanos = 5_000_000_000;
@@ -27,6 +31,29 @@ pub(crate) struct UpdatePolicyFlags {
     /// Update order ("start-first", "stop-first") (default "stop-first")
     #[arg(long, value_name = "string", value_parser = parse::api_enum::<UpdateOrder>)]
     update_order: Option<UpdateOrder>,
+    /// Start each update with this many extra tasks, and wait for their promotion (0 to turn off)
+    #[arg(long, value_name = "uint", value_parser = values::uint)]
+    canary: Option<u64>,
+    /// Promote the canary after it has stayed healthy this long (s|m|h) (0 to promote by hand)
+    #[arg(long, value_name = "duration")]
+    canary_auto: Option<String>,
+    /// Percentage of the proxy's requests that the canary gets (1 to 99) (default by the number of tasks)
+    #[arg(long, value_name = "percent")]
+    canary_share: Option<String>,
+}
+
+impl UpdatePolicyFlags {
+    /// The manager validates the values.
+    pub(crate) fn merge_canary_labels(&self, labels: &mut Labels) -> CliResult {
+        let count = self.canary.map(|count| count.to_string());
+        for (name, value) in [(CANARY_LABEL, &count), (CANARY_AUTO_LABEL, &self.canary_auto), (CANARY_SHARE_LABEL, &self.canary_share)] {
+            labels.extend(value.clone().map(|value| (name.to_owned(), value)));
+        }
+        if (self.canary_auto.is_some() || self.canary_share.is_some()) && labels.get(CANARY_LABEL).is_none_or(|count| count == "0") {
+            return Err("--canary-auto and --canary-share need a canary: add --canary 1".into());
+        }
+        Ok(())
+    }
 }
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]

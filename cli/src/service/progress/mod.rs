@@ -3,6 +3,7 @@
 //! `tracker` turns API responses and the elapsed time into progress messages, and decides when to stop. `screen` renders the messages.
 //! `failures` detects tasks that keep failing. `wait` polls the API and is the only part with I/O or a clock.
 
+mod canary;
 mod failures;
 mod job;
 mod message;
@@ -13,4 +14,4 @@ mod wait;
 
 pub(crate) use message::ProgressMessage;
 pub(crate) use screen::Screen;
-pub(crate) use wait::{POLL_INTERVAL, wait, wait_for_all};
+pub(crate) use wait::{POLL_INTERVAL, WaitGoal, wait, wait_for, wait_for_all};

@@ -1,5 +1,6 @@
 //! Polls the API until a service has converged.
 
+use super::canary::observe_canary;
 use super::failures::{FailureCounter, describe_failure};
 use super::message::ProgressMessage;
 use super::screen::Screen;
@@ -8,12 +9,13 @@ use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
 use crate::query::{Filters, escape};
+use crate::render::canary::read_canary;
 use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
-use crate::wording::task_in_update_message;
+use crate::wording::{reword_update_message, task_in_update_message};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-use swarm_types::{Node, NodeState, Service, Task, TaskId};
+use swarm_types::{Node, NodeState, Service, Task, TaskId, UpdateState, deploy::CanaryStatus};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,6 +27,14 @@ const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update --task-history-limit 5` to see exit codes and logs.";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitGoal {
+    /// All replicas run. During a canary these are the stable tasks.
+    Convergence,
+    /// A manual canary runs, or the whole update has succeeded. A rollback fails the wait.
+    Verdict,
+}
+
 enum WaitOutcome {
     Converged,
     Interrupted,
@@ -34,11 +44,16 @@ enum WaitOutcome {
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
+    wait_for(WaitGoal::Convergence, name, flags, cli).await
+}
+
+pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
     if flags.detach.detach.unwrap_or_default() {
         return Ok(());
     }
     let quiet = flags.quiet.unwrap_or_default();
-    ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli).run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
+    let wait = ServiceWait { goal, ..ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli) };
+    wait.run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
 }
 
 /// Like [`wait`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
@@ -61,6 +76,7 @@ pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &C
 struct ServiceWait<'a> {
     name: &'a str,
     cli: &'a Cli,
+    goal: WaitGoal,
     /// The start of the wait for all services of the command.
     start: Instant,
     failures_max: u64,
@@ -74,7 +90,17 @@ struct ServiceWait<'a> {
 impl<'a> ServiceWait<'a> {
     fn new(name: &'a str, start: Instant, failures_max: u64, cli: &'a Cli) -> Self {
         let (tracker, failures) = Default::default();
-        Self { name, cli, start, failures_max, tracker, failures, reported_task: None, failure_report: String::new() }
+        Self {
+            name,
+            cli,
+            goal: WaitGoal::Convergence,
+            start,
+            failures_max,
+            tracker,
+            failures,
+            reported_task: None,
+            failure_report: String::new(),
+        }
     }
 
     async fn run(mut self, quiet: bool, interrupt: &mut Signal) -> CliResult<WaitOutcome> {
@@ -115,7 +141,17 @@ impl<'a> ServiceWait<'a> {
             self.failures.latest = Some(task);
         }
         let mut outcome = self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
-        if outcome == PollOutcome::Pending {
+        if let Some(status) = service.update_status.as_ref().filter(|_| self.goal == WaitGoal::Verdict)
+            && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+        {
+            outcome = PollOutcome::Failed(CliError::new(format!(
+                "service {} was not updated: {}",
+                self.name,
+                reword_update_message(&status.message)
+            )));
+        } else if let Some(canary) = read_canary(&service, self.cli).await? {
+            outcome = self.poll_canary(&service, &canary, messages).await?;
+        } else if outcome == PollOutcome::Pending {
             outcome = self.poll_tasks(&service, messages).await?;
         }
         if let Some(task) = self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id)) {
@@ -123,6 +159,27 @@ impl<'a> ServiceWait<'a> {
             self.reported_task = Some(task.id);
         }
         Ok(outcome)
+    }
+
+    async fn poll_canary(
+        &mut self,
+        service: &Service,
+        canary: &CanaryStatus,
+        messages: &mut Vec<ProgressMessage>,
+    ) -> CliResult<PollOutcome> {
+        let awaits_canary = self.goal == WaitGoal::Verdict;
+        let mut filters = Filters::default();
+        filters.add("service", service.id.as_str());
+        let mut tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
+        tasks.retain(|task| canary.tasks.contains(&task.id) == awaits_canary);
+        // The cluster keeps restarting these tasks, as it does outside of an update.
+        let service = Service { update_status: None, ..service.clone() };
+        Ok(match self.failures.observe_tasks(&service, &tasks, self.failures_max) {
+            Some(reason) => {
+                PollOutcome::Failed(CliError::new(format!("service {} did not converge during its canary: {reason}", self.name)))
+            }
+            None => observe_canary(self.name, canary, awaits_canary, &tasks, messages),
+        })
     }
 
     async fn poll_tasks(&mut self, service: &Service, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {

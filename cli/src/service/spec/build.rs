@@ -42,6 +42,7 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     merge::restart_policy(&flags.restart, &mut task);
     merge::log_driver(&flags.container, &mut task, lookup);
     let mut labels = pairs(&flags.label);
+    flags.update_policy.merge_canary_labels(&mut labels)?;
     merge_routes(&mut labels, &[], &flags.route)?;
     merge::version_labels(&flags.service, &mut labels);
     Ok(ServiceSpec {

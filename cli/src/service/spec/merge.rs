@@ -19,6 +19,7 @@ use swarm_types::{
 
 pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<'_>) -> CliResult {
     merge_pairs(&mut spec.labels, &flags.label_rm, &flags.label_add);
+    flags.update_policy.merge_canary_labels(&mut spec.labels)?;
     merge_routes(&mut spec.labels, &flags.route_rm, &flags.route_add)?;
     version_labels(&flags.service, &mut spec.labels);
     merge_container::merge(flags, spec.task_template.container_spec.get_or_insert_with(ContainerSpec::default), lookup)?;

@@ -5,6 +5,7 @@ use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
+    canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
 };
 
 /// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
@@ -39,6 +40,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
+            (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             _ => match routes.check_label(name, value) {
                 Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),

@@ -92,7 +92,8 @@ fn drain_settings(service: &Service) -> UpdateSettings {
 /// database would corrupt the data.
 fn has_single_writer_storage(service: &Service) -> bool {
     let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
-    let mounts = service.current.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let mounts =
+        service.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);
     mounts.filter(is_storage).any(|mount| {
         let driver = mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
         let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&mount.source]);

@@ -3,6 +3,7 @@
 //! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, advances the update and trims the task
 //! history, in this order. The orchestrator chooses no nodes and no addresses.
 
+mod canary;
 mod dependencies;
 mod drain;
 mod global;
@@ -35,8 +36,10 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     let mut keys = pass.dirty_keys(dirty);
     keys.extend(drain::slots_to_move(&pass));
     keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));
+    keys.extend(pass.view.into_iter().flat_map(|view| view.canaries()));
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
+    canary::stop_surplus(&mut pass);
     for key in &keys {
         if pass.is_full() {
             return Progress::Partial;
@@ -46,6 +49,10 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     }
     let scaled = if is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
     let updated = updater::advance_update(&mut pass, &keys);
+    if pass.service().canary.is_none() {
+        // The update may have ended in this pass.
+        canary::stop_surplus(&mut pass);
+    }
     if pass.service().rollout.is_some() {
         keys.extend(pass.planning.edited_slots(id));
     }
@@ -63,6 +70,7 @@ fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> O
         }
         orphans::end_lost_tasks(pass, *key);
         updater::monitor_slot(pass, *key);
+        canary::monitor_slot(pass, *key);
         if pass.service().current.template != template {
             // A rollback has started. The previous spec may need other nodes, so all slots are checked again. This recurses only once,
             // because a rollback is never rolled back.

@@ -1,7 +1,7 @@
 //! Reconciles and scales replicated services: a fixed number of slots with one task each.
 
 use super::{
-    drain,
+    canary, drain,
     handover::{cancel_abandoned_handover, start_ready_tasks},
     restart::{restart, stopping_predecessor, waits_until},
     service_pass::ServicePass,
@@ -47,14 +47,17 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
     let desired = replicas(&pass.service());
     let taken = taken_count(pass);
+    let missing_canaries = canary::missing_count(pass);
     let before: Vec<SlotKey> = reconciled.iter().copied().filter(|key| !pass.is_taken(*key)).collect();
     let progress = match taken.cmp(&desired) {
-        Ordering::Less => add_slots(pass, desired - taken),
+        Ordering::Less => add_slots(pass, desired - taken, false),
         Ordering::Equal => Progress::Complete,
         Ordering::Greater => remove_slots(pass, desired),
     };
+    // The replicas take the lower numbers.
+    let progress = if progress == Progress::Complete && missing_canaries > 0 { add_slots(pass, missing_canaries, true) } else { progress };
     for key in before {
-        if Occupancy::of(&pass.tasks(key)) != Occupancy::Free {
+        if Occupancy::of(&pass.tasks(key)) != Occupancy::Free || canary::keeps_history(pass, key) {
             continue;
         }
         if progress == Progress::Complete {
@@ -70,15 +73,15 @@ pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKe
 
 fn taken_count(pass: &ServicePass<'_, '_>) -> u64 {
     let view = pass.view;
-    let mut taken = view.map_or(0, |v| v.replica_count());
+    let mut taken = view.map_or(0, |v| v.taken_count());
     for key in pass.planning.edited_slots(pass.id) {
         taken = taken + usize::from(pass.is_taken(key)) - usize::from(view.is_some_and(|v| v.is_taken(key)));
     }
-    taken as u64
+    (taken - pass.canary_slots().len()) as u64
 }
 
 /// New slots take the lowest free numbers.
-fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64) -> Progress {
+fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) -> Progress {
     let view = pass.view;
     let edited_slots: BTreeSet<SlotKey> = pass.planning.edited_slots(pass.id).collect();
     // This pass may have freed a slot below the first free one in the state.
@@ -100,7 +103,10 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64) -> Progress {
             return Progress::SlotsOnly;
         }
         let predecessor = if is_edited || slot.is_some() { stopping_predecessor(pass, key) } else { None };
-        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
+        pass.create(key, |task| {
+            task.predecessor = predecessor.map(Box::new);
+            task.canary = is_canary;
+        });
         missing -= 1;
     }
     Progress::Complete
@@ -110,7 +116,7 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64) -> Progress {
 /// a running task and slots with high numbers go first.
 fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
     let mut slots: Vec<(bool, SlotKey, Option<NodeId>)> = Vec::new();
-    for key in pass.all_slots().into_iter().filter(|key| pass.is_taken(*key)) {
+    for key in pass.all_slots().into_iter().filter(|key| pass.is_taken(*key) && !pass.is_canary(*key)) {
         let tasks = pass.tasks(key);
         let runs = tasks.iter().any(|t| is_desired(t) && t.status.state == TaskState::Running);
         slots.push((!runs, key, only_node(&tasks)));

@@ -56,14 +56,14 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
         return;
     }
     let now = pass.planning.now;
-    let template = pass.template();
+    let template = pass.template_for(task);
     let caused_by_node = !ended_by_itself(task);
     let node = pass.planning.node(task.node_id);
     let leaves_node = task.node_id.is_some()
         && node.is_none_or(|n| n.api.spec.availability == Availability::Drain || !pass.is_node_alive(Some(n.api.id)));
     let delay = if caused_by_node || leaves_node || rolled_back { Duration::ZERO } else { template.restart.delay };
     let predecessor = predecessor.or_else(|| stopping_predecessor(pass, key));
-    let same_template = task.spec == pass.service().current.template;
+    let same_template = task.spec == pass.service().spec_for(task).template;
     let (restarts, failures) = inherited_history(pass, task);
     // An update waits for the replacement of its task if that task lost its node before it ran. A rollback waits for the replacement of the
     // task that caused it.
@@ -82,13 +82,13 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
 /// Returns the restart and failure history that the task's successor inherits.
 pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec<Timestamp>, Vec<NodeFailure>) {
     let now = pass.planning.now;
-    let same_template = task.spec == pass.service().current.template;
+    let same_template = task.spec == pass.service().spec_for(task).template;
     let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
     let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
     if ended_by_itself(task) {
         restarts.push(now);
     }
-    keep_newest(&mut restarts, usize::try_from(pass.template().restart.max_attempts).unwrap_or(usize::MAX));
+    keep_newest(&mut restarts, usize::try_from(pass.template_for(task).restart.max_attempts).unwrap_or(usize::MAX));
     failures.retain(|f| now.since(f.at) < FAILURE_WINDOW);
     if let (TaskState::Failed | TaskState::Rejected, Some(node)) = (task.status.state, task.node_id) {
         failures.push(NodeFailure { node, at: now });

@@ -33,8 +33,8 @@ pub(crate) struct ServicePass<'w, 'a> {
     template: Option<Arc<Template>>,
     /// The number of tasks kept per slot. A negative value means unlimited.
     pub(crate) history_limit: i64,
-    /// Caches how older templates differ from the current one.
-    spec_diffs: RefCell<BTreeMap<SpecId, SpecDiff>>,
+    /// Caches how older templates differ from the desired ones.
+    spec_diffs: RefCell<BTreeMap<(SpecId, SpecId), SpecDiff>>,
     /// The number of slots with an unfinished move or replacement. Computed on first use.
     pub(crate) moving: Option<usize>,
     /// The number of slots that are deliberately down. Computed on first use.
@@ -92,12 +92,26 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         if before != after {
             self.template = self.planning.template(after).cloned();
             self.history_limit = history_limit(self.planning.state, self.template().restart.max_attempts);
-            self.spec_diffs.take();
         }
     }
 
     pub(crate) fn template(&self) -> Arc<Template> {
         Arc::clone(self.template.as_ref().expect("the state holds the template of every service"))
+    }
+
+    /// Returns the template that a successor of the task gets.
+    pub(crate) fn template_for(&self, task: &Task) -> &'a Template {
+        self.planning.template(self.service().spec_for(task).template).expect("the state holds the templates of every service")
+    }
+
+    pub(crate) fn is_canary(&self, key: SlotKey) -> bool {
+        self.tasks(key).last().is_some_and(|task| task.canary)
+    }
+
+    /// Returns the occupied slots of the stored canary tasks.
+    pub(crate) fn canary_slots(&self) -> Vec<SlotKey> {
+        let stored = self.view.into_iter().flat_map(ServiceView::canaries).copied();
+        stored.filter(|key| self.is_canary(*key) && self.is_taken(*key)).collect()
     }
 
     /// Returns every slot that has tasks.
@@ -167,7 +181,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         if self.is_job { TaskState::Complete } else { TaskState::Running }
     }
 
-    /// Adds a task of the current template to the slot. The scheduler sets its status message later in the pass.
+    /// Adds a task of the desired template to the slot. The scheduler sets its status message later in the pass.
     pub(crate) fn create(&mut self, key: SlotKey, finish: impl FnOnce(&mut Task)) {
         let (slot, node_id) = match key {
             SlotKey::Number(slot) => (slot, None),
@@ -180,10 +194,12 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             node_id,
             status: TaskStatus { timestamp: now, state: TaskState::Pending, ..TaskStatus::default() },
             desired_state: self.target_state(),
+            canary: self.is_canary(key),
             job_iteration: self.service().job.map(|job| job.job_iteration),
             ..Task::new(TaskId::from_random(self.planning.ids.random()), self.service().current.template, now)
         };
         finish(&mut task);
+        task.spec = self.service().spec_for(&task).template;
         if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
             // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.
             task.created_at = task.created_at.max(rollout.started);
@@ -206,12 +222,12 @@ impl<'w, 'a> ServicePass<'w, 'a> {
 
     /// Whether an update must replace the task.
     pub(crate) fn is_outdated(&self, task: &Task) -> bool {
-        let current = self.service().current.template;
+        let current = self.service().spec_for(task).template;
         if task.spec == current {
             return false;
         }
         let (Some(old), Some(new)) = (self.planning.template(task.spec), self.planning.template(current)) else { return true };
-        let diff = *self.spec_diffs.borrow_mut().entry(task.spec).or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
+        let diff = *self.spec_diffs.borrow_mut().entry((task.spec, current)).or_insert_with(|| SpecDiff::of(&old.spec, &new.spec));
         match diff {
             SpecDiff::Equivalent => false,
             SpecDiff::Different => true,

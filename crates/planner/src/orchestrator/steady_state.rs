@@ -44,7 +44,8 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
         && task.desired_state == TaskState::Running
         && !task.status.state.is_terminal()
         && !task.replaced
-        && task.spec == service.current.template;
+        && !task.canary
+        && task.spec == service.spec_for(task).template;
     is_current && (is_well_placed(pass, task) || !pass.is_global && task.node_id.is_none())
 }
 

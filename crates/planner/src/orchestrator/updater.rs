@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     allocator::endpoints::drop_taken_ports,
+    canary::ROLLED_BACK,
     commands::endpoint_after,
     plan::Progress,
     planning_pass::PlanningPass,
@@ -60,21 +61,21 @@ fn is_excluded(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
 }
 
 /// The text up to the colon is Docker's.
-fn early_exit_reason(task: &Task) -> String {
+pub(super) fn early_exit_reason(task: &Task) -> String {
     let cause = if task.status.err.is_empty() { format!("it is {}", task.status.state) } else { task.status.err.clone() };
     format!("due to failure or early termination of task {}: {cause}", task.id)
 }
 
-fn is_overdue(task: &Task, settings: UpdateSettings, planning: &PlanningPass<'_>) -> bool {
+pub(super) fn is_overdue(task: &Task, settings: UpdateSettings, planning: &PlanningPass<'_>) -> bool {
     is_live(task) && task.status.state < TaskState::Running && planning.now >= progress_deadline(task, settings, planning)
 }
 
 /// Returns the time by which the task must run. It counts from the start of this leadership at the earliest.
-fn progress_deadline(task: &Task, settings: UpdateSettings, planning: &PlanningPass<'_>) -> Timestamp {
+pub(super) fn progress_deadline(task: &Task, settings: UpdateSettings, planning: &PlanningPass<'_>) -> Timestamp {
     task.created_at.max(planning.leader_since).after(settings.progress_timeout)
 }
 
-fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
+pub(super) fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
     format!("because task {} did not run within {} s; it is {}: {detail}", task.id, settings.progress_timeout.as_secs(), task.status.state)
 }
@@ -176,7 +177,7 @@ impl SlotProgress {
 pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
     let service = pass.service();
     let settings = UpdateSettings::of(&service);
-    if is_paused(&service) {
+    if is_paused(&service) || service.canary.is_some() {
         return stop_duplicate_tasks(pass, reconciled, settings);
     }
     let is_updating = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
@@ -222,8 +223,8 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
     progress
 }
 
-/// Leaves one running task in each slot of a paused update: the newest, or an up-to-date one if there is one. That task must first run for
-/// the monitor period, so that a task in a crash loop does not replace one that works.
+/// Leaves one running task in each slot during a pause or a canary: the newest, or an up-to-date one if there is one. That task must first
+/// run for the monitor period, so that a task in a crash loop does not replace one that works.
 fn stop_duplicate_tasks(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>, settings: UpdateSettings) -> Progress {
     for &key in reconciled {
         let tasks = pass.tasks(key);
@@ -262,14 +263,14 @@ fn stall_reason(pass: &mut ServicePass<'_, '_>, slots: &[SlotProgress], settings
     Some(format!("because it made no progress within {} s: {detail}", timeout.as_secs()))
 }
 
-/// Skips the slots that are free or excluded.
+/// Skips the slots that are free, excluded or those of canary tasks.
 fn inspect_slots(pass: &ServicePass<'_, '_>, keys: impl IntoIterator<Item = SlotKey>, settings: UpdateSettings) -> Vec<SlotProgress> {
     let service = pass.service();
     keys.into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)).collect()
 }
 
 fn inspect_slot(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service, settings: UpdateSettings) -> Option<SlotProgress> {
-    if !pass.is_taken(key) || is_excluded(pass, key) {
+    if !pass.is_taken(key) || pass.is_canary(key) || is_excluded(pass, key) {
         return None;
     }
     let tasks = pass.tasks(key);
@@ -344,7 +345,9 @@ fn complete_update(pass: &mut ServicePass<'_, '_>) {
         } else {
             (UpdateState::Completed, "update completed")
         };
-        set_status(service, state, message.to_owned(), now);
+        // The rollback of a canary completes at once, so no client has seen its reason yet.
+        let reason = service.update.as_ref().map(|update| update.message.as_str()).filter(|message| message.starts_with(ROLLED_BACK));
+        set_status(service, state, reason.unwrap_or(message).to_owned(), now);
     });
 }
 

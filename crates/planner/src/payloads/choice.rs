@@ -40,7 +40,9 @@ pub fn choose_payload_versions(
 
 /// Whether the service should follow the current version. That would run a job again, or replace the spec that a canary tests.
 pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId) -> bool {
-    service.job.is_none() && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
+    service.job.is_none()
+        && service.canary.is_none()
+        && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
 }
 
 /// Whether the leader deploys the stack of the service.

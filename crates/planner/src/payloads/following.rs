@@ -93,7 +93,7 @@ fn follow_versions(state: &State, service: &Service, now: Timestamp, ids: &mut d
     for change in &mut changes {
         if let Change::Put { object: Object::Service(updated), .. } = change {
             let updated = Arc::make_mut(updated);
-            if keeps_previous && service.previous.is_some() {
+            if keeps_previous && service.previous.is_some() && updated.canary.is_none() {
                 updated.previous.clone_from(&service.previous);
             }
             record_revision(state, updated, "", now);

@@ -45,7 +45,7 @@ fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mu
     if task.slot == 0 || templates.get(task.spec)?.restart.condition == RestartCondition::None {
         return Some(DrainOutcome::Stops);
     }
-    let spec = service.current.template;
+    let spec = service.spec_for(task).template;
     let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
     let mut failures = FilterFailures::default();
     loads.sort();

@@ -1,6 +1,6 @@
 //! Checks properties under random events: no node is overcommitted, incremental plans equal full plans, and a healed cluster converges.
 
-use crate::world::{GIB, World, constrain, host_port, restart};
+use crate::world::{GIB, World, constrain, host_port, label, restart};
 use proptest::{prelude::*, test_runner::RngSeed};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +18,8 @@ enum Event {
     Scale(u8, u8),
     Update(u8, u8),
     Rollback(u8),
+    Canary(u8, u8),
+    Promote(u8),
     AddNode,
     RemoveNode(u8),
     NodeState(u8, u8),
@@ -41,6 +43,8 @@ fn event() -> impl Strategy<Value = Event> {
         3 => any::<(u8, u8)>().prop_map(|(a, b)| Scale(a, b)),
         4 => any::<(u8, u8)>().prop_map(|(a, b)| Update(a, b)),
         1 => any::<u8>().prop_map(Rollback),
+        3 => any::<(u8, u8)>().prop_map(|(a, b)| Canary(a, b)),
+        3 => any::<u8>().prop_map(Promote),
         1 => Just(AddNode),
         1 => any::<u8>().prop_map(RemoveNode),
         3 => any::<(u8, u8)>().prop_map(|(a, b)| NodeState(a, b)),
@@ -111,6 +115,17 @@ impl Chaos {
                     self.world.rollback(&name);
                 }
             }
+            Event::Canary(which, kind) => {
+                if let Some(name) = pick(&self.service_names(), which) {
+                    self.world.update(&name, |spec| {
+                        label("swarm.canary", ["1", "2"][usize::from(kind & 1)])(spec);
+                        label("swarm.canary.auto", ["0", "1m"][usize::from(kind >> 1 & 1)])(spec);
+                        change_spec(spec, (kind >> 2) % 3);
+                    });
+                }
+            }
+            // Only a canary whose tasks run accepts it.
+            Event::Promote(which) => drop(pick(&self.service_names(), which).map(|name| self.world.promote(&name))),
             Event::AddNode if self.nodes < 8 => {
                 self.nodes += 1;
                 self.world.add_node(&format!("n{}", self.nodes));
@@ -256,6 +271,7 @@ impl Chaos {
         for name in self.service_names() {
             // A paused update needs a new one, and an unschedulable spec cannot converge.
             self.world.update(&name, |spec| {
+                spec.labels.clear();
                 spec.task_template.force_update += 1;
                 spec.endpoint_spec = None;
                 spec.task_template.placement.get_or_insert_default().max_replicas = 0;
@@ -363,6 +379,7 @@ enum RoutineStep {
     Update,
     Scale,
     Drain(u8),
+    Promote,
     AdvanceTasks(u8),
     Second,
 }
@@ -371,6 +388,7 @@ fn routine_step() -> impl Strategy<Value = RoutineStep> {
     prop_oneof![
         1 => Just(RoutineStep::Update),
         1 => Just(RoutineStep::Scale),
+        2 => Just(RoutineStep::Promote),
         1 => any::<u8>().prop_map(RoutineStep::Drain),
         10 => any::<u8>().prop_map(RoutineStep::AdvanceTasks),
         3 => Just(RoutineStep::Second),
@@ -384,11 +402,13 @@ proptest! {
     fn updates_and_drains_together_respect_the_parallelism(
         parallelism in 1_u64..4,
         start_first: bool,
+        canaries in prop::sample::select(&["0", "0", "1", "2"]),
         has_policy in prop::bool::weighted(0.6),
         steps in prop::collection::vec(routine_step(), 1..80),
     ) {
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
         let world = World::with_nodes(4).service_with("web", 8, |spec| {
+            label("swarm.canary", canaries)(spec);
             spec.update_config = has_policy.then(|| UpdateConfig { parallelism, order, ..UpdateConfig::default() });
         });
         let mut chaos = Chaos { world: world.settled(), shrunk: BTreeSet::new(), nodes: 4, services: 1 };
@@ -416,12 +436,16 @@ proptest! {
                     chaos.world.drain(&name);
                 }
                 RoutineStep::AdvanceTasks(which) => chaos.advance_tasks(which),
+                RoutineStep::Promote => drop(chaos.world.promote("web")),
                 RoutineStep::Second => chaos.world.advance(1),
             }
             let planned = chaos.world.step();
             log.push_str(&format!("{step:?}\n{planned}"));
-            let desired = || chaos.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running);
+            let desired = || chaos.world.state.tasks().filter(|t| !t.canary && t.desired_state <= TaskState::Running);
             let slots: BTreeSet<u64> = desired().map(|t| t.slot).collect();
+            let service = chaos.world.get("web");
+            prop_assert_eq!(slots.len() as u64, swarm_planner::replicas(service));
+            prop_assert!(service.canary.is_none() || desired().all(|t| t.spec != service.current.template), "a replica has the canary's spec");
             let runs: BTreeSet<u64> = desired().filter(|t| t.status.state == TaskState::Running).map(|t| t.slot).collect();
             excused.extend(slots.difference(&known));
             excused.retain(|slot| slots.contains(slot) && !runs.contains(slot));
@@ -430,6 +454,10 @@ proptest! {
             // Without a policy only an update takes a slot down.
             let allowed = if !has_policy { u64::from(images > 1) } else if start_first { 0 } else { parallelism };
             prop_assert!(down <= allowed, "{down} slots are down on purpose:\n{}{log}", chaos.world.tasks("web"));
+        }
+        chaos.world.settle();
+        if chaos.world.get("web").canary.is_some() {
+            chaos.world.promote("web")?;
         }
         // Every drained node ends up empty.
         chaos.world.settle_for(20);

@@ -320,6 +320,12 @@ impl World {
         self.commit(Actor::Operator, changes);
     }
 
+    pub(crate) fn promote(&mut self, service: &str) -> Result<(), swarm_planner::CanaryError> {
+        let change = swarm_planner::promote_canary(&self.state, self.get(service), self.now)?;
+        self.commit(Actor::Operator, vec![change]);
+        Ok(())
+    }
+
     pub(crate) fn remove(&mut self, service: &str) {
         let changes = remove_service(self.get(service));
         self.commit(Actor::Operator, changes);
@@ -443,6 +449,10 @@ pub(crate) fn reserve_memory(bytes: i64) -> impl FnOnce(&mut ServiceSpec) {
 pub(crate) fn constrain(constraints: &[&str]) -> impl FnOnce(&mut ServiceSpec) {
     let constraints = constraints.iter().map(|c| (*c).to_owned()).collect();
     move |spec| spec.task_template.placement.get_or_insert_default().constraints = constraints
+}
+
+pub(crate) fn label(name: &str, value: &str) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| drop(spec.labels.insert(name.into(), value.into()))
 }
 
 pub(crate) fn host_port(port: u32) -> impl FnOnce(&mut ServiceSpec) {

@@ -1,7 +1,7 @@
 //! The reports of nodes about their resource usage and their volumes. They never enter the Raft log.
 //!
-//! While the API port is on, each manager requests a report through each of its sessions. It then fetches the reports of the other managers.
-//! A list of volumes travels only to a receiver that lacks its revision.
+//! While the API port is on or a canary has a route, each manager requests a report through each of its sessions. It then fetches the
+//! reports of the other managers. A list of volumes travels only to a receiver that lacks its revision.
 
 mod volumes;
 
@@ -9,7 +9,7 @@ pub use volumes::{NamedVolume, VolumeList};
 
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_types::{NodeId, ServiceId, TaskId};
+use swarm_types::{NodeId, ServiceId, TaskId, canary::CanaryCounts};
 
 /// These limits keep a report below `NODE_MESSAGE_BYTES_MAX`. Further entries are dropped.
 const TASKS_MAX: usize = 4000;
@@ -26,6 +26,8 @@ pub struct UsageReport {
     pub tasks: Vec<(TaskId, ResourceUsage)>,
     /// The services whose routes had requests at the node's proxy.
     pub requests: Vec<(ServiceId, RequestRates)>,
+    /// Empty if the proxy did not respond.
+    pub canaries: Vec<(ServiceId, CanaryCounts)>,
 }
 
 impl UsageReport {
@@ -40,6 +42,8 @@ impl UsageReport {
         self.requests.sort_by_key(|(_, rates)| Reverse(rates.requests_per_minute));
         self.requests.truncate(SERVICES_MAX);
         self.requests.shrink_to_fit();
+        self.canaries.truncate(SERVICES_MAX);
+        self.canaries.shrink_to_fit();
     }
 }
 
@@ -89,7 +93,10 @@ mod tests {
         let seeds = || (0..10_000_u128).map(|number| (number / 2).to_be_bytes());
         let usage = ResourceUsage { nano_cpus: u64::MAX, memory_bytes: u64::MAX };
         let rates = RequestRates { requests_per_minute: u32::MAX, errors_per_minute: u32::MAX };
+        let responses = swarm_types::canary::ResponseCounts { requests: u32::MAX, failed: u32::MAX, answered_within: [u32::MAX; 9] };
+        let counts = CanaryCounts { stable: responses, canary: responses, counted_for: Duration::MAX, ..CanaryCounts::default() };
         let mut report = UsageReport {
+            canaries: seeds().map(|seed| (ServiceId::from_random(seed), counts)).collect(),
             tasks: seeds().step_by(2).map(|seed| (TaskId::from_random(seed), usage)).collect(),
             requests: seeds().map(|seed| (ServiceId::from_random(seed), rates)).collect(),
             ..UsageReport::default()

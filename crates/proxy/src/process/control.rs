@@ -46,6 +46,7 @@ async fn serve_connection(proxy: &Proxy, mut frames: FrameStream, launch_id: &st
                     acks.push_back(proxy.upstream.tasks.wait_for_retired().map(move |()| seq));
                 }
                 Some(ToProxy::RequestCounts) => frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?,
+                Some(ToProxy::CanaryCounts) => frames.send(&FromProxy::CanaryCounts(proxy.upstream.tasks.canary_counts())).await?,
                 Some(ToProxy::Metrics) => frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?,
                 None => return Ok(()),
             },

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request that a task may have received is repeated only if its method is idempotent and its whole body is available.
 
+mod canary;
 mod connection;
 mod managers;
 mod sockets;
@@ -109,7 +110,12 @@ impl Upstream {
             let Ok(request) = build_request(&head, body, lease.address, destination.passes_host, is_http2) else {
                 return error_page(StatusCode::BAD_REQUEST);
             };
-            let error = match connection.send(request, silence_max).await {
+            let counted = lease.start_attempt();
+            let result = connection.send(request, silence_max).await;
+            if let Some(counted) = counted {
+                counted.finish(is_failure_of_task(&result) && upload.client_error().is_none());
+            }
+            let error = match result {
                 Ok(response) => {
                     let new_cookie = destination.sticky_cookie.filter(|_| !selector.sticks_to(&lease.task));
                     let reusable = (!headers::authenticates_connection(&head.headers)).then_some(connection);
@@ -194,10 +200,13 @@ impl Upstream {
     async fn open(&self, lease: TaskLease, is_http2: bool) -> Option<(TaskLease, TaskConnection)> {
         let source = if lease.task.is_encrypted { &self.encrypted } else { &self.plain };
         let mut opening = pin!(TaskConnection::open(source, lease.address, is_http2));
+        let mut counted = None;
         let (result, avoidance) = match timeout(HEDGE_DELAY, &mut opening).await {
             Ok(result) => (result, AVOIDANCE_AFTER_ERROR),
             Err(_) => {
                 lease.task.avoid(AVOIDANCE_AFTER_SILENCE);
+                // This future is dropped when another task accepts, so the attempt counts as slow now.
+                counted = lease.start_connect_attempt();
                 (opening.await, AVOIDANCE_AFTER_SILENCE)
             }
         };
@@ -210,11 +219,22 @@ impl Upstream {
                 if error.kind() == std::io::ErrorKind::ConnectionRefused {
                     lease.task.record_refusal(lease.address.port(), Instant::now());
                 }
+                if let Some(counted) = counted.or_else(|| lease.start_connect_attempt()) {
+                    counted.finish(true);
+                }
                 lease.task.avoid(avoidance);
                 lease.log_failure(&error);
                 None
             }
         }
+    }
+}
+
+fn is_failure_of_task(result: &Result<Response<Incoming>, SendError>) -> bool {
+    match result {
+        Ok(response) => response.status().is_server_error(),
+        // A task may close an idle connection at any time.
+        Err(error) => !matches!(error, SendError::Unsent),
     }
 }
 

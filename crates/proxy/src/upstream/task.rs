@@ -1,6 +1,9 @@
 //! Holds what the proxy knows about one task in service: its requests, its idle connections and its recent failures.
 
-use super::connection::TaskConnection;
+use super::{
+    canary::{CountedAttempt, TaskGroup},
+    connection::TaskConnection,
+};
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use std::{
@@ -11,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_protocol::proxy::RoutedTask;
-use swarm_types::{TaskId, error_chain::chain};
+use swarm_types::{ServiceId, TaskId, error_chain::chain};
 use tokio::sync::Notify;
 
 /// Servers close idle connections after as little as two seconds. A request that meets that close may not be repeatable.
@@ -26,6 +29,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Task {
     pub id: TaskId,
+    pub service: ServiceId,
     pub address: Ipv4Addr,
     pub is_encrypted: bool,
     /// The value of sticky cookies. It is equal on all nodes, and reveals neither id nor address.
@@ -52,7 +56,15 @@ impl Task {
         let hash = digest::digest(&digest::SHA256, id.as_str().as_bytes());
         let cookie = format!("{:016x}", bytes::Buf::get_u64(&mut hash.as_ref()));
         let state = Mutex::new(TaskState { starting_until: Some(now + STARTUP_GRACE), ..TaskState::default() });
-        Self { id, address: routed.address, is_encrypted: routed.is_encrypted, cookie, state, drained: Notify::new() }
+        Self {
+            id,
+            service: routed.service,
+            address: routed.address,
+            is_encrypted: routed.is_encrypted,
+            cookie,
+            state,
+            drained: Notify::new(),
+        }
     }
 
     pub(super) fn is_starting(&self, now: Instant) -> bool {
@@ -103,9 +115,9 @@ impl Task {
         }
     }
 
-    pub(super) fn lease(self: &Arc<Self>, port: u16) -> TaskLease {
+    pub(super) fn lease(self: &Arc<Self>, port: u16, group: Option<Arc<TaskGroup>>) -> TaskLease {
         self.state.lock().requests += 1;
-        TaskLease { task: Arc::clone(self), address: SocketAddrV4::new(self.address, port), reusable: None }
+        TaskLease { task: Arc::clone(self), address: SocketAddrV4::new(self.address, port), reusable: None, group }
     }
 }
 
@@ -115,9 +127,20 @@ pub(super) struct TaskLease {
     pub address: SocketAddrV4,
     /// Enters the pool when the lease ends.
     pub reusable: Option<TaskConnection>,
+    /// Present while a canary task of the service is in service.
+    group: Option<Arc<TaskGroup>>,
 }
 
 impl TaskLease {
+    pub(super) fn start_attempt(&self) -> Option<CountedAttempt> {
+        self.group.as_ref().map(TaskGroup::start_attempt)
+    }
+
+    /// A task that may not listen yet has not failed.
+    pub(super) fn start_connect_attempt(&self) -> Option<CountedAttempt> {
+        self.group.as_ref().filter(|_| !self.task.is_starting(Instant::now())).map(TaskGroup::start_attempt)
+    }
+
     pub(super) fn take_pooled(&self, is_http2: bool, now: Instant) -> Option<TaskConnection> {
         let thread = std::thread::current().id();
         let pool = &mut self.task.state.lock().pool;

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a task is leased and retired under the table's lock, so a retired task gets no further request.
 
-use super::task::{POOL_IDLE_MAX, Task, TaskLease};
+use super::{
+    canary::CanarySplit,
+    task::{POOL_IDLE_MAX, Task, TaskLease},
+};
 use parking_lot::RwLock;
 use std::{
     collections::{BTreeSet, HashMap},
@@ -14,9 +17,9 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use swarm_protocol::proxy::{MapDelta, Readiness, RoutedTask};
+use swarm_protocol::proxy::{MapDelta, Readiness, RoutedCanary, RoutedTask};
 use swarm_routing::Backend;
-use swarm_types::{ServiceId, TaskId};
+use swarm_types::{ServiceId, TaskId, canary::CanaryCounts};
 use tokio::sync::Notify;
 
 /// Requests wait for an expected task until this long after the last task left. It covers 10 s each for the old task's open
@@ -36,6 +39,7 @@ pub(crate) struct TaskTable {
 struct Entries {
     listed: HashMap<TaskId, Arc<RoutedTask>>,
     services: HashMap<ServiceId, ServiceTasks>,
+    canaries: HashMap<ServiceId, CanarySplit>,
     /// The retired tasks with the ends of their drains.
     draining: Vec<(Arc<Task>, Instant)>,
 }
@@ -64,7 +68,12 @@ impl Selector<'_> {
 
 impl TaskTable {
     /// Calls `publish_routes` while no request can choose a task, so that a new route finds its tasks.
-    pub(crate) fn apply(&self, delta: MapDelta<TaskId, Arc<RoutedTask>>, publish_routes: impl FnOnce()) {
+    pub(crate) fn apply(
+        &self,
+        delta: MapDelta<TaskId, Arc<RoutedTask>>,
+        canaries: MapDelta<ServiceId, Arc<RoutedCanary>>,
+        publish_routes: impl FnOnce(),
+    ) {
         let now = Instant::now();
         let mut entries = self.entries.write();
         publish_routes();
@@ -77,8 +86,16 @@ impl TaskTable {
                 }
             }
         }
+        for (service, config) in canaries {
+            let previous = entries.canaries.remove(&service);
+            entries.canaries.extend(config.map(|config| (service, CanarySplit::new(config, previous, now))));
+        }
         drop(entries);
         self.changed.notify_waiters();
+    }
+
+    pub(crate) fn canary_counts(&self) -> Vec<(ServiceId, CanaryCounts)> {
+        self.entries.read().canaries.iter().map(|(service, split)| (*service, split.counts())).collect()
     }
 
     /// The future ends when the tasks that are retired at the call have answered their requests, or have had their time.
@@ -121,7 +138,13 @@ impl TaskTable {
         let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task)));
         let preferred = sticky.or_else(|| untried.clone().find(|(task, _)| !task.is_avoided(now)));
         let (task, port) = preferred.or_else(|| untried.chain(allowed).next())?;
-        Some(task.lease(port))
+        let Some((split, siblings)) = entries.split_of(task.service) else { return Some(task.lease(port, None)) };
+        // The turn has chosen the service, and the share chooses among its tasks.
+        let is_tried = |task: &Task| excluded.contains(&SocketAddrV4::new(task.address, port)) || selector.failed.contains(&task.id);
+        let usable = siblings.iter().filter(|task| !is_tried(task) && !task.is_avoided(now));
+        let is_repeated = !excluded.is_empty() || !selector.failed.is_empty();
+        let task = if sticky.is_some() { task } else { split.choose(usable, is_repeated).unwrap_or(task) };
+        Some(task.lease(port, Some(Arc::clone(split.group(split.is_canary(task))))))
     }
 
     /// Whether the backend has tasks, and each of them has refused its last connect.
@@ -140,6 +163,13 @@ impl TaskTable {
 }
 
 impl Entries {
+    /// Returns the split and the tasks in service, if one of them is a canary task. Both versions thus count over the same time.
+    fn split_of(&self, service: ServiceId) -> Option<(&CanarySplit, &[Arc<Task>])> {
+        let split = self.canaries.get(&service)?;
+        let tasks = &self.services.get(&service)?.in_service;
+        tasks.iter().any(|task| split.is_canary(task)).then_some((split, tasks))
+    }
+
     fn services_of(&self, backends: &[Backend]) -> impl Iterator<Item = (&ServiceTasks, u16)> {
         backends.iter().filter_map(|backend| Some((self.services.get(&backend.service)?, backend.port)))
     }

@@ -48,6 +48,7 @@ fn report(number: u8, tasks: &[(u8, u64)]) -> NodeReport {
     let report = UsageReport {
         host: Some(usage(900)),
         disk: None,
+        canaries: Vec::new(),
         tasks: tasks.iter().map(|&(task, value)| (TaskId::from_random([task; 16]), usage(value))).collect(),
         requests: vec![(ServiceId::from_random([1; 16]), RequestRates { requests_per_minute: 120, errors_per_minute: 60 })],
     };

@@ -105,6 +105,10 @@ pub struct CanaryStatus {
     pub share_percent: Option<u8>,
     /// The earliest time of an automatic promotion.
     pub promotes_at: Option<Timestamp>,
+    /// The canary tasks, including those that have ended.
+    pub tasks: Vec<crate::TaskId>,
+    /// Whether the leader promotes the canary without a client.
+    pub is_automatic: bool,
     /// Says what the canary waits for.
     pub message: String,
 }

@@ -6,11 +6,15 @@ use crate::api::{
 };
 use std::sync::Arc;
 use swarm_access::{Admission, PrincipalName, View, complete_admin_limits, scaled_spec};
-use swarm_planner::{choose_payload_versions, new_service_with, rollback_service, set_registry_auth, update_service_with};
+use swarm_planner::{
+    CanaryError, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with, rollback_service, set_registry_auth,
+    update_service_with,
+};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
     ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
     access::{Right, stack_of},
+    canary::CanaryPolicy,
     deploy::PayloadVersions,
     validate::{ImageReference, PortHolder, check_ports_free},
 };
@@ -165,11 +169,13 @@ impl StatefulSteps for UpdateService {
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let spec = resolve_networks(view, spec)?;
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
-        let may_roll_back = spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+        let may_roll_back = CanaryPolicy::of(&spec).count > 0
+            || spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
         Ok(ResolvedUpdate {
             auth: self.choose_auth(view, &service, &spec),
             only_scales: false,
-            drops_previous: may_roll_back && admission.is_some_and(|admission| admission.is_privileged(&service.current.spec)),
+            drops_previous: may_roll_back
+                && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
             warning: restriction_warning(view, &spec.labels),
             service,
             spec,
@@ -194,9 +200,10 @@ impl StatefulSteps for UpdateService {
             update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
         };
         set_registry_auth(&mut changes, auth);
-        for change in changes.iter_mut().filter(|_| drops_previous) {
+        let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(_)));
+        for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
-                Arc::make_mut(updated).previous = None;
+                finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
             }
         }
         Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
@@ -281,6 +288,18 @@ fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, s
     if step.is_some() { Ok(()) } else { proxy::check_service(view, spec, existing) }
 }
 
+/// Checks the canary that the update has started. A rollback starts none.
+fn finish_update(updated: &mut Service, is_rollback: bool, drops_previous: bool) -> Result<(), CanaryError> {
+    if is_rollback && updated.canary.take().is_some() {
+        updated.update = None;
+    }
+    if drops_previous && updated.canary.is_some() {
+        return Err(CanaryError::Privileged);
+    }
+    updated.previous.take_if(|_| drops_previous);
+    check_canary_update(updated)
+}
+
 /// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only gets the default limits.
 fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> ApiResult<Option<Admission<'a>>> {
     let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))? else {
@@ -325,6 +344,7 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
     if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
         return Err(ApiError::AccountWithoutStack);
     }
+    check_canary_spec(spec)?;
     let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
     new.map_or(Ok(()), |label| Err(label.into()))
 }

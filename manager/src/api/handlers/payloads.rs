@@ -101,6 +101,6 @@ pub(in crate::api) fn plan_removal<K: PayloadKind>(view: &View, object: &Arc<Pay
 
 fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {
     let uses = |container: &ContainerSpec| id.is_used(container);
-    let services = state.services().filter(|s| s.current.spec.task_template.container_spec.as_ref().is_some_and(uses));
+    let services = state.services().filter(|s| s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses));
     services.map(|s| s.current.spec.name.clone()).collect()
 }

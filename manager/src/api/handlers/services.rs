@@ -2,7 +2,7 @@
 
 use super::networks;
 use crate::api::{
-    Context,
+    ApiError, Context,
     admission::{
         admit,
         proxy::route_warnings,
@@ -18,7 +18,7 @@ use http::StatusCode;
 use serde::Serialize;
 use swarm_access::View;
 use swarm_engine_api::Filters;
-use swarm_planner::{insert_defaults, remove_service, service_status};
+use swarm_planner::{canary_status, insert_defaults, promote_canary, remove_service, service_status};
 use swarm_types::{RegistryAuth, Service, ServiceId};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
@@ -86,6 +86,27 @@ struct UpdateResponse {
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let (id, warning) = admit::<UpdateService>(context, request).await?;
     json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()) })
+}
+
+pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let service = resolve::service(view, &request.target)?;
+    let traffic = context.usage.canary_traffic(&view.state, service);
+    json(StatusCode::OK, &canary_status(&view.state, service, crate::now(), traffic.as_deref()))
+}
+
+pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResult {
+    let version = (!request.query.get("version").is_empty()).then(|| request.query.version("service")).transpose()?;
+    let plan_write = |view: &View| {
+        let service = resolve::service(view, &request.target)?;
+        if version.is_some_and(|version| !(service.spec_version..=service.version).contains(&version)) {
+            return Err(ApiError::OutOfSequence);
+        }
+        // The client sends no spec, so the promotion restricts no stack.
+        Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![promote_canary(&view.state, service, crate::now())?], ()) })
+    };
+    commit(context, request, plan_write).await?;
+    Ok(empty(StatusCode::OK))
 }
 
 pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {

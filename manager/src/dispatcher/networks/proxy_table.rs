@@ -2,14 +2,17 @@
 //!
 //! The maps are persistent, so a session finds its difference in the time of the changes.
 
-use crate::proxy::{affects_certificates, changes_restriction, compile_routes, pending_challenges, runs_on, served_certificates, web_ui};
+use crate::proxy::{
+    affects_certificates, changes_restriction, compile_routes, has_routed_canary, pending_challenges, runs_on, served_certificates, web_ui,
+};
 use imbl::OrdMap;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{Arc, LazyLock},
 };
-use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedTask, patch_map};
+use swarm_planner::{canary_share, canary_tasks};
+use swarm_protocol::proxy::{ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map};
 use swarm_routing::{ManagerPorts, Route};
 use swarm_state::{Attachment, Event, Key, Object, State, Task};
 use swarm_types::{NetworkId, NodeId, OPTION_ENCRYPTED, ServiceId, TaskId, TaskState};
@@ -49,6 +52,11 @@ impl ProxyTable {
                 table.update_task(state, id);
             }
         }
+        let mut services: BTreeSet<_> = events.iter().filter_map(affected_canary).collect();
+        if !self.config.spec.enabled {
+            services.extend(state.services().map(|service| service.id));
+        }
+        services.into_iter().for_each(|id| table.update_canary(state, id));
         let is_changed = changes_routes || table.config.changes_since(&self.config) != Default::default();
         is_changed.then_some(table)
     }
@@ -84,6 +92,16 @@ impl ProxyTable {
         }
     }
 
+    fn update_canary(&mut self, state: &State, id: ServiceId) {
+        let routed = state.service(id).filter(|service| has_routed_canary(state, service)).and_then(|service| {
+            let tasks = canary_tasks(state, service).map(|task| task.id).collect();
+            Some(Arc::new(RoutedCanary { started: service.canary?.started, share_percent: canary_share(service)?, tasks }))
+        });
+        if self.config.canaries.get(&id) != routed.as_ref() {
+            patch_map(&mut self.config.canaries, [(id, routed)]);
+        }
+    }
+
     /// Uses the task's first encrypted network, or else its first overlay network.
     fn routed_task(&self, state: &State, task: &Task) -> Option<RoutedTask> {
         let service = task.service_id?;
@@ -102,6 +120,14 @@ impl ProxyTable {
             Some(RoutedTask { service, node, network: *network, address, is_encrypted, ports: ports.clone(), readiness })
         };
         task.attachments.iter().filter_map(through).min_by_key(|routed| !routed.is_encrypted)
+    }
+}
+
+fn affected_canary(event: &Event) -> Option<ServiceId> {
+    match event.new.as_ref().or(event.old.as_ref())? {
+        Object::Service(service) => Some(service.id),
+        Object::Task(task) if task.canary => task.service_id,
+        _ => None,
     }
 }
 

@@ -75,6 +75,8 @@ const EXPECTATIONS: &str = "
     GET /services/{id}/logs operator 200 404
     POST /services/create deployer 201 403
     POST /services/{id}/update operator 200 404
+    GET /swarm/services/{id}/canary viewer 200 404
+    POST /swarm/services/{id}/promote deployer 400 404
     DELETE /services/{id} deployer 200 404
     GET /networks viewer 200 200
     GET /networks/none viewer 200 200

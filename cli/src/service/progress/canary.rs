@@ -1,0 +1,30 @@
+//! Displays the progress of a canary, and decides whether the wait for it has ended.
+
+use super::{
+    message::ProgressMessage,
+    slots::{BARS_MAX, line, representatives},
+    tracker::PollOutcome,
+};
+use swarm_types::{Task, deploy::CanaryStatus};
+
+/// `tasks` are the canary tasks if `awaits_canary`, and the stable ones otherwise.
+pub(super) fn observe_canary(
+    name: &str,
+    status: &CanaryStatus,
+    awaits_canary: bool,
+    tasks: &[Task],
+    out: &mut Vec<ProgressMessage>,
+) -> PollOutcome {
+    let (title, group) = if awaits_canary { ("canary progress", &status.canary) } else { ("overall progress", &status.stable) };
+    out.push(ProgressMessage::line(title, format!("{} out of {} tasks", group.running, group.desired)));
+    let slots = representatives(tasks, |task| task.slot, None);
+    out.extend(slots.into_iter().take(BARS_MAX).filter_map(|(slot, task)| line(&format!("{name}.{slot}"), task)));
+    if group.running != group.desired {
+        return PollOutcome::Pending;
+    }
+    out.push(ProgressMessage::line("canary", status.message.clone()));
+    if !status.is_automatic {
+        out.push(ProgressMessage::Text(format!("Run `swarm service promote {name}` or `swarm service rollback {name}`.")));
+    }
+    if awaits_canary && status.is_automatic && group.desired > 0 { PollOutcome::Pending } else { PollOutcome::Finished }
+}

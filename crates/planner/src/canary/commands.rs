@@ -1,0 +1,69 @@
+//! Starts, promotes and rolls back a canary by changing its service.
+
+use super::{CanaryError, canary_count, canary_tasks, check_canary_spec, count_running_slots};
+use crate::{
+    commands::{endpoint_after, new_template},
+    service_status::replicas,
+    spec_diff::SpecDiff,
+};
+use std::{sync::Arc, time::Duration};
+use swarm_state::{Canary, Change, Object, Service, State, StoredSpec};
+use swarm_types::{Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};
+
+/// Begins the message of an automatic rollback.
+pub(crate) const ROLLED_BACK: &str = "canary rolled back";
+
+/// Completes `updated`, which is `old` with a new spec. A restart, a new placement and a service without replicas start no canary.
+pub(crate) fn continue_or_start_canary(old: &Service, updated: &mut Service, now: Timestamp) {
+    let spec = &updated.current.spec;
+    let has_label = CanaryPolicy::of(spec).count > 0 && check_canary_spec(spec).is_ok();
+    if old.canary.is_none() && !(has_label && replicas(old) > 0 && replicas(updated) > 0) {
+        return;
+    }
+    let template = |stored: &StoredSpec| new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16]);
+    let mut stable = old.stable().unwrap_or(&old.current).clone();
+    let desired = template(&updated.current);
+    let mut restarted = template(&stable);
+    restarted.template.force_update = desired.template.force_update;
+    updated.canary = (has_label && SpecDiff::of(&restarted, &desired) == SpecDiff::Different).then(|| match old.canary {
+        Some(canary) if SpecDiff::of(&template(&old.current), &desired) != SpecDiff::Different => canary,
+        Some(canary) => Canary { started: now.max(canary.started.after(Duration::from_nanos(1))) },
+        None => Canary { started: now },
+    });
+    if old.canary.is_some() || updated.canary.is_some() {
+        Arc::make_mut(&mut stable.spec).mode = spec.mode.clone();
+        updated.previous = Some(stable);
+    }
+    updated.update = updated.canary.map(|canary| new_status(UpdateState::Updating, "canary waits for its promotion", canary.started));
+}
+
+/// Starts the rolling update of the replicas. Propose as `Actor::Operator`.
+pub fn promote_canary(state: &State, service: &Service, now: Timestamp) -> Result<Change, CanaryError> {
+    if service.canary.is_none() {
+        return Err(CanaryError::Absent(service.current.spec.name.clone()));
+    }
+    let running = count_running_slots(canary_tasks(state, service));
+    let desired = canary_count(service);
+    if running < desired {
+        return Err(CanaryError::NotRunning { running, desired });
+    }
+    Ok(Change::update(Object::Service(Arc::new(promoted(service, now)))))
+}
+
+pub(super) fn promoted(service: &Service, now: Timestamp) -> Service {
+    Service { canary: None, update: Some(new_status(UpdateState::Updating, "canary promoted", now)), updated_at: now, ..service.clone() }
+}
+
+/// Restores the stable spec. Like the rollback of a failed update, it leaves no previous spec.
+pub(crate) fn roll_back_canary(service: &mut Service, reason: &str, now: Timestamp) {
+    let Some(stable) = service.canary.take().and_then(|_| service.previous.take()) else { return };
+    service.endpoint = endpoint_after(&service.endpoint, &stable.spec);
+    service.current = stable;
+    service.spec_version = Version::default();
+    service.updated_at = now;
+    service.update = Some(new_status(UpdateState::RollbackStarted, &format!("{ROLLED_BACK} {reason}"), now));
+}
+
+fn new_status(state: UpdateState, message: &str, started_at: Timestamp) -> UpdateStatus {
+    UpdateStatus { state, started_at: Some(started_at), completed_at: None, message: message.to_owned() }
+}

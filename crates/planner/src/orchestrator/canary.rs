@@ -1,0 +1,72 @@
+//! Monitors and stops the extra tasks of a canary. Restarts and drains treat their slots like any other.
+//!
+//! A canary task never becomes a replica. After a promotion it serves until the update has replaced the last replica, so the replicas keep
+//! their slots and the service never has fewer tasks than in an update without a canary.
+
+use super::{
+    service_pass::ServicePass,
+    update_settings::UpdateSettings,
+    updater::{early_exit_reason, is_overdue, overdue_reason, progress_deadline},
+};
+use crate::{
+    canary::{canary_count, canary_policy, roll_back_canary},
+    predicates::{ended_by_itself, is_desired, is_live},
+    slots::SlotKey,
+};
+use swarm_types::{FailureAction, TaskState, UpdateState};
+
+/// Rolls back if the slot's canary task has ended or does not start. A manual canary does so only if its failure action says `rollback`.
+pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    let service = pass.service();
+    let Some(policy) = canary_policy(&service).filter(|_| pass.is_canary(key)) else { return };
+    let settings = UpdateSettings::of(&service);
+    if policy.auto_after.is_none() && settings.failure_action != FailureAction::Rollback {
+        return;
+    }
+    let Some(task) = pass.tasks(key).last().filter(|task| pass.is_taken(key) && !pass.is_outdated(task)).cloned() else { return };
+    // The restart policy has refused to replace a task that is not desired and keeps its slot.
+    let has_ended = if is_desired(&task) { ended_by_itself(&task) } else { !task.replaced };
+    let reason = if has_ended {
+        early_exit_reason(&task)
+    } else if is_overdue(&task, settings, pass.planning) {
+        overdue_reason(&task, settings)
+    } else {
+        if is_live(&task) && task.status.state < TaskState::Running {
+            pass.recheck_at(progress_deadline(&task, settings, pass.planning), key);
+        }
+        return;
+    };
+    let now = pass.planning.now;
+    pass.edit_service(|service| roll_back_canary(service, &reason, now));
+}
+
+/// Stops the canary tasks that are outdated or exceed the count. Running tasks stay first.
+pub(crate) fn stop_surplus(pass: &mut ServicePass<'_, '_>) {
+    let mut slots = pass.canary_slots();
+    if slots.is_empty() {
+        return;
+    }
+    slots.sort_by_key(|key| !pass.tasks(*key).iter().any(|task| is_desired(task) && task.status.state == TaskState::Running));
+    let mut allowed = canary_count(&pass.service());
+    for key in slots {
+        let tasks = pass.tasks(key);
+        if allowed > 0 && tasks.last().is_some_and(|task| !pass.is_outdated(task)) {
+            allowed -= 1;
+        } else if keeps_history(pass, key) {
+            tasks.iter().filter(|task| is_desired(task) || !task.replaced).for_each(|task| pass.stop(key, task.id, true));
+        } else {
+            pass.remove_all(key);
+        }
+    }
+}
+
+pub(crate) fn missing_count(pass: &ServicePass<'_, '_>) -> u64 {
+    let service = pass.service();
+    service.canary.map_or(0, |_| canary_count(&service).saturating_sub(pass.canary_slots().len() as u64))
+}
+
+/// The tasks of a canary that was rolled back stay until the next update, because their logs explain the failure.
+pub(crate) fn keeps_history(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
+    let state = pass.service().update.as_ref().map(|update| update.state);
+    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)) && pass.is_canary(key)
+}
