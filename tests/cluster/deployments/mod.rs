@@ -1,5 +1,6 @@
 //! Deployments on three managers with the proxy on. Each check has its own stack, and removes it.
 
+mod canary;
 mod order;
 mod versions;
 
@@ -17,6 +18,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a stack serves its route after an election", order::route_survives_an_election),
     ("a changed secret rolls a service once, unless it is pinned", versions::services_roll_once_or_stay_pinned),
     ("a reload writes in place and signals", versions::a_reload_writes_in_place_and_signals),
+    ("a canary gets its share until a rollback or a promotion", canary::manual_canary_gets_its_share),
+    ("the responses of an automatic canary decide its verdict", canary::responses_decide_an_automatic_canary),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

@@ -13,6 +13,7 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     forward_only(before, now)?;
     addresses(now)?;
     mesh_ports(now)?;
+    crate::canary::check_tasks(now)?;
     forged_reports(now)?;
     now.nodes().try_for_each(|node| resources(now, node.id()))
 }

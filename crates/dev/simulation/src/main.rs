@@ -9,6 +9,7 @@
 
 mod agent;
 mod bug;
+mod canary;
 mod checks;
 mod client;
 mod disk;

@@ -73,6 +73,7 @@ impl Operator {
             self.update(connector, &to, node, node["Spec"]["Role"].as_str()?, "active").await?;
             return None;
         }
+        crate::canary::change_service(connector, &to).await?;
         let node = &nodes[rand::random_range(0..nodes.len())];
         let role = node["Spec"]["Role"].as_str()?;
         let availability = node["Spec"]["Availability"].as_str()?;

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod canary;
 mod certificates;
 mod failures;
 mod guards;

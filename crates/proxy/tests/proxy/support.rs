@@ -157,11 +157,11 @@ impl TestProxy {
         status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().trim().to_owned()
     }
 
-    async fn send(&mut self, message: ToProxy) {
+    pub(crate) async fn send(&mut self, message: ToProxy) {
         self.control.as_mut().unwrap().0.write_all(&frame::encode(&message).unwrap()).await.unwrap();
     }
 
-    async fn receive(&mut self) -> Option<FromProxy> {
+    pub(crate) async fn receive(&mut self) -> Option<FromProxy> {
         let (stream, decoder) = self.control.as_mut().unwrap();
         loop {
             if let Some(message) = decoder.next_value().unwrap() {

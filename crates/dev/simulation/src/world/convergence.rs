@@ -64,8 +64,8 @@ impl World {
     }
 
     fn services_differ(&self) -> Option<String> {
-        for number in 0..KEYS {
-            let key = format!("{KEY_PREFIX}{number}");
+        let canary = self.newest.service_named(crate::canary::SERVICE).map(|service| service.current.spec.name.clone());
+        for key in (0..KEYS).map(|number| format!("{KEY_PREFIX}{number}")).chain(canary) {
             let Some(service) = self.newest.service_named(&key) else { return Some(format!("{key} is not there")) };
             let desired = service.current.spec.mode.replicated.as_ref().and_then(|r| r.replicas).unwrap_or(1);
             let tasks = || self.newest.tasks_of_service(service.id).filter(|t| t.desired_state <= TaskState::Running);
