@@ -556,6 +556,135 @@ paths:
         "403": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/deploy:
+    post:
+      operationId: deployStack
+      x-served-by: manager
+      summary: Deploy a stack
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/DeployRequest"}
+      responses:
+        "200":
+          description: The leader has stored the deployment with its first steps, and continues it.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/DeployStarted"}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/deployment:
+    get:
+      operationId: inspectDeployment
+      x-served-by: manager
+      summary: Show the progress or the verdict of a deployment
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+        - {name: number, in: query, description: The default is the newest. The ten before it list no services., schema: {type: integer}}
+      responses:
+        "200":
+          description: The deployment.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Deployment"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/history:
+    get:
+      operationId: listStackRevisions
+      x-served-by: manager
+      summary: List the revisions of a stack
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "200":
+          description: The revisions, newest first.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/Revision"}}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/diff:
+    get:
+      operationId: diffStackRevisions
+      x-served-by: manager
+      summary: Compare two revisions of a stack
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+        - {name: from, in: query, description: The default is the revision before `to`., schema: {type: integer}}
+        - {name: to, in: query, description: The default is the newest revision., schema: {type: integer}}
+      responses:
+        "200":
+          description: The objects that differ.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/source:
+    get:
+      operationId: readStackSource
+      x-served-by: manager
+      summary: Read the newest stack file that a deployment has sent
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "200":
+          description: The file before interpolation.
+          content:
+            application/json:
+              schema: {type: object, properties: {Text: {type: string}}}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/rollback:
+    post:
+      operationId: rollBackStack
+      x-served-by: manager
+      summary: Return a stack to a revision
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+        - {name: to, in: query, description: The default is the last good revision before the current state., schema: {type: integer}}
+        - {name: dry-run, in: query, description: Returns the plan and stores nothing., schema: {type: boolean}}
+        - {name: base, in: query, description: The `Base` of that plan., schema: {type: string}}
+      responses:
+        "200":
+          description: The accepted rollback, or its plan.
+          content:
+            application/json:
+              schema: {anyOf: [{$ref: "#/components/schemas/DeployStarted"}, {$ref: "#/components/schemas/StackPlan"}]}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/remove:
+    post:
+      operationId: removeStack
+      x-served-by: manager
+      summary: Remove the objects and the history of a stack in one write
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "200":
+          description: The removed objects. Grants and quota stay.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/stacks/{id}/check:
     post:
       operationId: checkStack
@@ -921,6 +1050,31 @@ components:
         Base: {type: string, description: The `Base` of a plan. The manager refuses the request if the stack has changed since.}
         RegistryAuth: {type: object, additionalProperties: {type: string}, description: A value of `X-Registry-Auth` by service.}
         Source: {type: object, properties: {Text: {type: string}}, description: The stack file for the editor of the web UI.}
+    DeployStarted:
+      type: object
+      properties:
+        Number: {type: integer, description: The number of the deployment.}
+        Changes: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
+        Warnings: {type: array, items: {type: string}}
+    Deployment:
+      type: object
+      properties:
+        Number: {type: integer}
+        Revision: {type: integer}
+        Outcome: {type: string, enum: [deploying, rolling back, succeeded, failed, rolled back, superseded]}
+        Message: {type: string}
+        Services:
+          type: array
+          items:
+            type: object
+            properties:
+              Name: {type: string}
+              ID: {type: string, description: Null until the service exists.}
+              Phase: {type: string, enum: [waiting, updating, canary, done, unchanged, failed, rolled back, skipped]}
+              Ready: {type: integer}
+              Desired: {type: integer}
+              Message: {type: string}
+              FailedTask: {type: string, description: The task whose log explains a failure. May be null.}
     StackPlan:
       type: object
       properties:

@@ -152,7 +152,11 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
                     Action::Transition(Transition::to(TaskState::Running, "started"))
                 }
-                Health::Starting if !record.unhealthy => Action::Wait,
+                Health::Starting if !record.unhealthy => match &record.status.container_status {
+                    // A deployment reads from the pid that the container has started.
+                    Some(reported) if reported.pid != running.pid => Action::Transition(Transition::to(TaskState::Starting, "starting")),
+                    _ => Action::Wait,
+                },
                 _ => stop_unhealthy(record),
             },
         },

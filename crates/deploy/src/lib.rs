@@ -6,8 +6,14 @@
 //!
 //! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
 
+mod deployment;
+mod history;
 mod order;
 mod plan;
 
+pub use deployment::*;
+pub use history::{
+    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, plan_rollback, stack_history, stack_source,
+};
 pub use order::{OrderError, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, diff_services, with_network_names};

@@ -85,11 +85,13 @@ pub(crate) fn is_job(spec: &ServiceSpec) -> bool {
     spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
 }
 
-fn awaits_completion(dependency: &Dependency) -> bool {
+pub(crate) fn awaits_completion(dependency: &Dependency) -> bool {
     dependency.condition == DependencyCondition::CompletedSuccessfully
 }
 
 pub(crate) struct DependencyGraph<'a> {
+    declared: BTreeMap<&'a str, &'a [Dependency]>,
+    migrations: BTreeSet<&'a str>,
     /// The migrations and all that they depend on.
     first: BTreeSet<&'a str>,
 }
@@ -106,7 +108,20 @@ impl<'a> DependencyGraph<'a> {
                 unvisited.extend(declared.get(name).copied().into_iter().flatten().map(|entry| entry.service.as_str()));
             }
         }
-        Self { first }
+        Self { declared, migrations, first }
+    }
+
+    /// Returns what a service waits for: its dependencies, and every migration unless it goes first.
+    pub(crate) fn prerequisites(&self, name: &str) -> impl Iterator<Item = (&'a str, DependencyCondition)> {
+        let declared = self.declared.get(name).copied().into_iter().flatten().map(|entry| (&*entry.service, entry.condition));
+        let migrations = (!self.goes_first(name)).then_some(&self.migrations).into_iter().flatten();
+        declared.chain(migrations.map(|migration| (*migration, DependencyCondition::CompletedSuccessfully)))
+    }
+
+    /// Whether services depend on this one, and none requires it.
+    pub(crate) fn is_optional(&self, name: &str) -> bool {
+        let mut entries = self.declared.values().copied().flatten().filter(|entry| entry.service == name).peekable();
+        entries.peek().is_some() && entries.all(|entry| entry.optional)
     }
 
     fn goes_first(&self, name: &str) -> bool {

@@ -93,6 +93,9 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
             service.updated_by = if state.cluster().is_some_and(|cluster| is_on(cluster, is_local)) { author } else { String::new() };
         }
     }
+    if ["stack.deploy", "stack.rollback", "stack.remove"].contains(&request.action) {
+        return add_stack_records(state, request, changes, detail);
+    }
     // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
     let rank = |change: &&mut Change| match change.key() {
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
@@ -119,6 +122,36 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     let detail = if detail.is_empty() { new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default() } else { detail };
     let record = AuditRecord { object: object.to_owned(), stack: stack.unwrap_or_default().to_owned(), detail, ..record };
     changes.push(to_change(record));
+}
+
+/// Records a request for a whole stack, and each of its objects as a single request would. The later steps of a deployment have no `detail`.
+fn add_stack_records(state: &State, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
+    if changes.is_empty() || !state.cluster().is_some_and(|cluster| is_on(cluster, request.subject == Subject::Local)) {
+        return;
+    }
+    let common = AuditRecord { stack: request.target.clone(), ..new_record(state, request.subject, &request.caller, request.action) };
+    let describe = |change: &Change| {
+        let old = state.get(change.key());
+        let new = match change {
+            Change::Put { object: Object::Network(network), .. } if network.is_removed() => None,
+            Change::Put { object, .. } => Some(object),
+            Change::Delete { .. } => None,
+        };
+        let object = new.or(old.as_ref())?;
+        let kind = match object {
+            Object::Service(_) => "service",
+            Object::Network(_) => "network",
+            Object::Secret(_) => "secret",
+            Object::Config(_) => "config",
+            _ => return None,
+        };
+        let verb = new.map_or("remove", |_| if old.is_some() { "update" } else { "create" });
+        let detail = new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default();
+        Some(AuditRecord { action: format!("{kind}.{verb}"), object: name_and_stack(object).0.to_owned(), detail, ..common.clone() })
+    };
+    let of_request = (!detail.is_empty()).then(|| AuditRecord { object: request.target.clone(), detail, ..common.clone() });
+    let records: Vec<_> = of_request.into_iter().chain(changes.iter().filter_map(describe)).map(to_change).collect();
+    changes.extend(records);
 }
 
 /// Bounds the texts, and replaces the characters that would control the terminal of a reader.

@@ -55,6 +55,8 @@ pub struct Context {
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.
     pub(super) networks_lock: Arc<Mutex<()>>,
+    /// Serializes the deployments of stacks with the steps of the deployer.
+    pub(super) stacks_lock: Arc<Mutex<()>>,
     /// Serializes the writes of browser sessions, and of the settings that end them all.
     pub(super) sessions_lock: Arc<Mutex<()>>,
     pub(super) policy_locks: Arc<PolicyLocks>,
@@ -85,6 +87,7 @@ impl Context {
             ports_lock,
             networks_lock,
             sessions_lock: Arc::default(),
+            stacks_lock: Arc::default(),
             policy_locks: Arc::default(),
             summarizer: Arc::default(),
             events,

@@ -43,4 +43,5 @@ pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub use port::{Port, WebFile};
 pub use serve::{record_remote_access, router};
+pub use stacks::deployer::run_deployer;
 pub use status::ApiError;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_protocol::{Caller, Subject, headers};
-use swarm_state::State;
+use swarm_state::{Stack, State};
 use swarm_types::{ApiVersion, access::Right, limits::REQUEST_BYTES_MAX};
 
 /// The version of a request that names none: newer than any real one.
@@ -54,6 +54,22 @@ impl ApiRequest {
         let body = read_bounded(body).await?;
         let subject = Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
         Ok(Self { target, query, version, caller, subject, action, right, parts, body })
+    }
+
+    /// Returns the request on whose behalf the leader takes the steps of a deployment.
+    pub(super) fn of_deployment(stack: &Stack) -> Self {
+        let author = &stack.deployment.author;
+        Self {
+            target: stack.name.clone(),
+            query: Query::parse(""),
+            version: UNVERSIONED,
+            caller: Caller::from_header(&author.caller),
+            subject: Subject::from_header(Some(author.subject.as_bytes())),
+            action: "stack.deploy",
+            right: Right::Deploy,
+            parts: Request::new(()).into_parts().0,
+            body: Bytes::new(),
+        }
     }
 
     /// Checks that the client has the endpoint's right in this state.

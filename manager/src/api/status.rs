@@ -15,6 +15,7 @@ use axum::{
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use swarm_access::{Denial, InvalidCredential, PolicyError};
+use swarm_deploy::RevisionError;
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
 use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
@@ -174,6 +175,8 @@ pub enum ApiError {
     Canary(#[from] swarm_planner::CanaryError),
     #[error(transparent)]
     Policy(#[from] PolicyError),
+    #[error(transparent)]
+    StackRevision(#[from] RevisionError),
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
     Stack { status: StatusCode, message: String },
@@ -336,6 +339,8 @@ impl ApiError {
             Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::StackRevision(RevisionError::NoHistory(_) | RevisionError::Unknown { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::StackRevision(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),

@@ -164,6 +164,7 @@ async fn start(
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
+    loops.spawn("deployer", api::run_deployer(context.clone()));
     let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
         api::record_remote_access(&context, access)

@@ -103,6 +103,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs.clone(),
     );
     let docker_api = api::router(context.clone());
+    tokio::spawn(api::run_deployer(context.clone()));
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),

@@ -1,6 +1,7 @@
 //! Runs one world: bootstraps a cluster, injects faults, heals them and waits for convergence.
 
 mod convergence;
+mod deployments;
 mod faults;
 mod networks;
 
@@ -56,6 +57,8 @@ const REINTRODUCE_AFTER: Duration = Duration::from_secs(120);
 /// One in this many worlds has permanently slow disks.
 const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
+/// One in this many worlds ends with the deployment of a stack.
+const DEPLOYMENT_EVERY: u64 = 11;
 
 /// Printed if the world hangs or panics.
 static LAST_EVENT: Mutex<String> = Mutex::new(String::new());
@@ -119,6 +122,7 @@ pub(crate) struct World {
     intruder: Option<(Process, Intruder)>,
     /// Only every second world has cluster networks, because they slow the simulation down.
     has_networks: bool,
+    has_deployment: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
     operator: Operator,
@@ -152,6 +156,7 @@ impl World {
             clients_stop: Arc::default(),
             intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
             has_networks: seed % 2 == 1,
+            has_deployment: seed % DEPLOYMENT_EVERY == 3,
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
             crashes: 0,
@@ -460,7 +465,9 @@ impl World {
         self.update_service()?;
         self.converge()?;
         self.record_event("a service update has completed".to_owned());
-        if self.rng.percent(CLOCK_SKEW_PERCENT) {
+        if self.has_deployment {
+            self.check_deployment()?;
+        } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();

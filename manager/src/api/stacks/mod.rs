@@ -5,5 +5,9 @@
 //! - A stack never takes over an object that lacks its label.
 
 pub(super) mod convert;
+pub(super) mod deploy;
+pub(super) mod deployer;
+pub(super) mod history;
 pub(super) mod plan;
 pub(super) mod staging;
+mod writer;

@@ -39,7 +39,7 @@ pub(in crate::api) async fn plan(context: &Context, request: &ApiRequest, view: 
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
-        json(StatusCode::OK, &dry_run(context, &own_view, &request.target, &request.json()?, &PayloadVersions::new()).plan)
+        json(StatusCode::OK, &dry_run(context, &own_view, &request.target, &request.json()?).plan)
     })
     .await?
 }
@@ -65,16 +65,10 @@ pub(in crate::api) struct DryRun<'a> {
     refusal: Option<StatusCode>,
 }
 
-/// A rollback passes the versions of secrets and configs that it has `restored`.
-pub(in crate::api) fn dry_run<'a>(
-    context: &'a Context,
-    view: &View,
-    stack: &str,
-    request: &DeployRequest,
-    restored: &PayloadVersions,
-) -> DryRun<'a> {
+pub(in crate::api) fn dry_run<'a>(context: &'a Context, view: &View, stack: &str, request: &DeployRequest) -> DryRun<'a> {
     let prepared = Staging::new(context, view, stack);
-    let mut run = DryRun { plan: StackPlan::default(), prepared, versions: restored.clone(), outcome: view.state.clone(), refusal: None };
+    let mut run =
+        DryRun { plan: StackPlan::default(), prepared, versions: PayloadVersions::new(), outcome: view.state.clone(), refusal: None };
     let Some(order) = run.record(check_request(view, stack, request)) else { return run };
     run.plan.base = describe_base(&view.state, stack);
     for network in &request.stack.networks {
@@ -113,7 +107,7 @@ impl DryRun<'_> {
         for spec in specs {
             let result = self.prepared.put_payload::<K>(spec);
             let Some((id, version)) = self.record(result) else { continue };
-            let version = *self.versions.entry(id.to_string()).or_insert(version);
+            self.versions.insert(id.to_string(), version);
             let mut change = creation(kind, &spec.name);
             if let Some(old) = K::get(before, id) {
                 let [old_labels, labels] =
@@ -198,10 +192,7 @@ fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult
     if networks.len() + secrets.len() + configs.len() + services.len() > STACK_OBJECTS_MAX {
         return Err(ApiError::TooManyItems { items: "objects", limit: STACK_OBJECTS_MAX });
     }
-    if request.base.as_ref().is_some_and(|base| *base != describe_base(&view.state, stack)) {
-        let message = format!("stack {stack} has changed since the plan was made; plan it again");
-        return Err(ApiError::Stack { status: StatusCode::CONFLICT, message });
-    }
+    check_base(&view.state, stack, request.base.as_deref())?;
     check_unique("network", networks.iter().map(|spec| (&spec.name, spec)))?;
     check_unique("secret", secrets.iter().map(|spec| (&spec.name, spec)))?;
     check_unique("config", configs.iter().map(|spec| (&spec.name, spec)))?;
@@ -226,8 +217,16 @@ fn check_unique<'a, T: PartialEq + 'a>(kind: &str, mut specs: impl Iterator<Item
     }
 }
 
+pub(super) fn check_base(state: &State, stack: &str, base: Option<&str>) -> ApiResult<()> {
+    if base.is_some_and(|base| base != describe_base(state, stack)) {
+        let message = format!("stack {stack} has changed since the plan was made; plan it again");
+        return Err(ApiError::Stack { status: StatusCode::CONFLICT, message });
+    }
+    Ok(())
+}
+
 /// A new or changed object raises the highest log index, and a removal alone lowers the count. Tasks and other stacks change neither.
-fn describe_base(state: &State, stack: &str) -> String {
+pub(super) fn describe_base(state: &State, stack: &str) -> String {
     let indexes = state.stack_objects(stack).filter_map(|object| match object {
         Object::Service(service) => Some(service.spec_version.index),
         Object::Network(network) if network.is_removed() => None,

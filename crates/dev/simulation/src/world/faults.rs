@@ -75,7 +75,7 @@ impl World {
         self.record_event(format!("host {host_index} loses power until {restart_at:?}"));
     }
 
-    fn kill_manager(&mut self, host_index: usize) {
+    pub(super) fn kill_manager(&mut self, host_index: usize) {
         if self.hosts[host_index].manager.is_up() {
             let restart_at = self.restart_time();
             self.stop_manager(host_index);
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    fn kill_agent(&mut self, host_index: usize) {
+    pub(super) fn kill_agent(&mut self, host_index: usize) {
         if self.hosts[host_index].agent.is_up() {
             let restart_at = self.restart_time();
             let host = &mut self.hosts[host_index];

@@ -44,6 +44,12 @@ const EXPECTATIONS: &str = "
     POST /swarm/stacks/{id}/check viewer 200 404
     POST /swarm/stacks/{id}/convert deployer 200 403
     POST /swarm/stacks/{id}/plan deployer 200 403
+    POST /swarm/stacks/{id}/deploy deployer 200 403
+    GET /swarm/stacks/{id}/deployment viewer 200 404
+    GET /swarm/stacks/{id}/history viewer 200 404
+    GET /swarm/stacks/{id}/diff viewer 200 404
+    GET /swarm/stacks/{id}/source deployer 404 404
+    POST /swarm/stacks/{id}/rollback deployer 400 403
     POST /swarm/stacks/{id}/update root 200 403
     DELETE /swarm/stacks/{id} root 400 403
     GET /events viewer 200 200
@@ -97,7 +103,8 @@ const EXPECTATIONS: &str = "
     GET /configs/{id} deployer 200 404
     POST /configs/create deployer 201 403
     POST /configs/{id}/update deployer 200 404
-    DELETE /configs/{id} deployer 204 404";
+    DELETE /configs/{id} deployer 204 404
+    POST /swarm/stacks/{id}/remove deployer 200 403";
 
 /// Some routes of the engine and of the agent.
 const UNKNOWN_ROUTES: &str = "
@@ -173,6 +180,7 @@ impl Shop {
         world.put(Object::Task(Arc::new(task))).await;
         objects.insert("tasks", [format!("shop_old.1.{id}"), id.to_string()]);
         objects.insert("containers", [format!("shop_old.1.{id}"), container_id]);
+        assert_eq!(world.post("/swarm/stacks/shop/deploy", &json!({})).await.0, StatusCode::OK);
         Self { world, dialer, objects }
     }
 

@@ -1,6 +1,7 @@
 //! Tests admission, grants and quotas as the users of the stack `shop` see them.
 
 mod canary;
+mod deployments;
 mod policies;
 mod quotas;
 mod routes;

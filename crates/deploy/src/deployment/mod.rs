@@ -1,0 +1,26 @@
+//! Runs a deployment: `start.rs` accepts it, `observation.rs` reads the tasks, `judgement.rs` decides how each service has fared,
+//! `steps.rs` writes what is due, and `verdict.rs` ends it.
+
+mod baseline;
+mod judgement;
+mod observation;
+mod progress;
+mod start;
+mod steps;
+mod verdict;
+mod waiting;
+
+pub use observation::needs_retry;
+pub use progress::stack_deployment;
+pub use start::{DeploymentOptions, start_deployment};
+pub use steps::{StackWriter, advance_deployment};
+pub use verdict::{fail_deployment, orphan_deadline};
+
+use swarm_types::Timestamp;
+
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderTime {
+    pub now: Timestamp,
+    /// Timeouts and monitor periods count from here at the earliest, because no node reports while there is no leader.
+    pub leader_since: Timestamp,
+}

@@ -1,0 +1,179 @@
+//! Summarizes the tasks of a service's current spec, slot by slot.
+
+use std::{collections::BTreeMap, time::Duration};
+use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
+use swarm_state::{Node, Service, State, Task};
+use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp, UpdateState};
+
+/// A slot with this many failures is in a crash loop.
+const CRASH_LOOP_FAILURES: usize = 3;
+/// Docker's default.
+const MONITOR: Duration = Duration::from_secs(5);
+
+/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have failed for good.
+#[must_use]
+pub fn needs_retry(state: &State, service: &Service) -> bool {
+    is_paused(service) || !Observation::of(state, service, Timestamp::default()).exhausted.is_empty()
+}
+
+pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update.as_ref().map(|update| update.state)
+}
+
+pub(super) fn is_paused(service: &Service) -> bool {
+    matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+pub(super) fn is_updating(service: &Service) -> bool {
+    matches!(update_state(service), Some(UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// The tasks of each slot, oldest first. The node identifies the slot of a global service.
+type Slots<'a> = BTreeMap<(u64, Option<NodeId>), Vec<&'a Task>>;
+
+pub(super) struct Observation<'a> {
+    pub(super) service: &'a Service,
+    pub(super) desired: u64,
+    /// The slots whose task runs and is healthy, or has completed for good.
+    pub(super) ready: u64,
+    /// The slots whose container has started.
+    pub(super) started: u64,
+    /// The desired tasks of the slots that are not ready.
+    pub(super) unready: Vec<&'a Task>,
+    /// The tasks that have failed or lost their node, and that the restart policy does not replace.
+    pub(super) exhausted: Vec<&'a Task>,
+    pub(super) last_failure: Option<&'a Task>,
+    /// The time of the last failure in a crash loop.
+    pub(super) crashed_at: Option<Timestamp>,
+    /// The time since which all running tasks have run.
+    pub(super) running_since: Timestamp,
+    /// The last time at which a slot became ready. A restart does not count.
+    pub(super) progressed_at: Timestamp,
+}
+
+impl<'a> Observation<'a> {
+    /// Ignores the failures up to `since`.
+    pub(super) fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
+        let mode = &service.current.spec.mode;
+        let is_global = mode.global.is_some() || mode.global_job.is_some();
+        let mut slots = Slots::new();
+        for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove && is_up_to_date(state, task)) {
+            slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
+        }
+        let desired = match &mode.replicated_job {
+            Some(job) => job_size(job).1,
+            None if is_global => retain_eligible_nodes(state, service, &mut slots),
+            None => replicas(service),
+        };
+        let mut observation = Self {
+            service,
+            desired,
+            ready: 0,
+            started: 0,
+            unready: Vec::new(),
+            exhausted: Vec::new(),
+            last_failure: None,
+            crashed_at: None,
+            running_since: Timestamp::default(),
+            progressed_at: Timestamp::default(),
+        };
+        for mut tasks in slots.into_values() {
+            tasks.sort_by_key(|task| (task.created_at, task.id));
+            observation.add_slot(&tasks, since);
+        }
+        observation
+    }
+
+    fn add_slot(&mut self, tasks: &[&'a Task], since: Timestamp) {
+        let is_job = self.service.job.is_some();
+        let policy = self.service.current.spec.task_template.restart_policy.as_ref();
+        let may_complete = is_job || policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
+        let is_complete = |task: &Task| may_complete && task.status.state == TaskState::Complete;
+        let runs = |task: &Task| !is_job && is_desired(task) && task.status.state == TaskState::Running;
+        let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
+        let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
+        if runs(task) || is_complete(task) {
+            let ready_at = task.running_since.filter(|_| runs(task)).unwrap_or(task.updated_at);
+            self.ready += 1;
+            self.started += 1;
+            if runs(task) {
+                self.running_since = self.running_since.max(ready_at);
+            }
+            if is_complete(task) || task.failures.is_empty() && task.start_after.is_none() {
+                self.progressed_at = self.progressed_at.max(ready_at);
+            }
+            return;
+        }
+        let failed = || tasks.iter().copied().filter(|task| ended_by_itself(task) && !is_complete(task) && task.updated_at > since);
+        self.last_failure = failed().chain(self.last_failure).max_by_key(|task| task.updated_at);
+        if !is_desired(task) {
+            return self.exhausted.push(task);
+        }
+        self.unready.push(task);
+        self.started += u64::from(has_started(task));
+        // The limit of the task history may have deleted the failed tasks.
+        let inherited = || task.failures.iter().map(|failure| failure.at).filter(|at| *at > since);
+        let has_own_limit = is_job && policy.is_some_and(|policy| policy.max_attempts.unwrap_or(0) > 0 && policy.window.unwrap_or(0) == 0);
+        if !has_own_limit && failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES {
+            self.crashed_at = failed().map(|task| task.updated_at).chain(inherited()).chain(self.crashed_at).max();
+        }
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.ready >= self.desired && self.service.canary.is_none()
+    }
+
+    /// Whether tasks are on their way, and none has failed or lacks a node.
+    pub(super) fn is_starting(&self) -> bool {
+        let has_trouble = self.unready.iter().any(|task| is_unschedulable(task) || !task.failures.is_empty());
+        self.ready < self.desired && self.last_failure.is_none() && self.exhausted.is_empty() && !has_trouble
+    }
+
+    /// Whether a container of the job runs or is about to run. A restart delay does not count.
+    pub(super) fn is_running_job(&self) -> bool {
+        self.service.job.is_some() && (self.is_starting() || self.unready.iter().any(|task| may_execute(task)))
+    }
+
+    /// Returns how long a task must run before it counts as a success.
+    pub(super) fn monitor(&self) -> Duration {
+        let nanos = self.service.current.spec.update_config.as_ref().and_then(|config| config.monitor);
+        nanos.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0).map_or(MONITOR, Duration::from_nanos)
+    }
+
+    /// Says why the service is not ready. Empty if nothing has gone wrong.
+    pub(super) fn describe_trouble(&self) -> String {
+        let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
+        match self.exhausted.first().or(blocked).copied().or(self.last_failure) {
+            Some(task) if !task.status.err.is_empty() => task.status.err.clone(),
+            Some(task) if ended_by_itself(task) => format!("task {} has exited", task.id),
+            Some(task) => format!("task {} was stopped, and its restart policy allows no replacement", task.id),
+            None => String::new(),
+        }
+    }
+}
+
+/// Whether the agent may run the container of a job's task at this moment.
+pub(super) fn may_execute(task: &Task) -> bool {
+    task.desired_state == TaskState::Complete && !task.status.state.is_terminal() && !is_unschedulable(task)
+}
+
+/// A task with a health check stays `starting` while its container runs.
+fn has_started(task: &Task) -> bool {
+    let has_process = task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
+    task.status.state == TaskState::Running || task.status.state == TaskState::Starting && has_process
+}
+
+/// Returns the number of nodes that must have a task. A node that reconnects after an election still counts.
+fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>) -> u64 {
+    let placement = service.current.spec.task_template.placement.as_ref();
+    let constraints = placement.and_then(|placement| parse_constraints(&placement.constraints).ok()).unwrap_or_default();
+    let is_eligible = |node: &Node| {
+        let api = &node.api;
+        let has_connected = !api.description.hostname.is_empty();
+        let is_usable = has_connected && api.status.state != NodeState::Down && !api.description.engine.unresponsive;
+        is_usable && api.spec.availability == Availability::Active && constraints.iter().all(|constraint| constraint.matches(node))
+    };
+    slots.retain(|(_, node), _| node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node)));
+    // A job that has run nowhere has not completed.
+    (state.nodes().filter(|node| is_eligible(node)).count() as u64).max(service.job.is_some().into())
+}

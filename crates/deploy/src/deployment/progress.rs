@@ -1,0 +1,76 @@
+//! Describes a deployment for its clients. The counts come from the tasks, so they cost no write.
+
+use super::{
+    observation::{Observation, is_paused},
+    waiting::DeploymentView,
+};
+use crate::history::{count_of, revision_of, visible_stack};
+use swarm_access::View;
+use swarm_state::{DeploymentStep, Stack, State};
+use swarm_types::deploy::{Deployment, Outcome, ServicePhase, ServiceProgress};
+
+/// Returns the deployment with this number, or the newest. Only the newest lists its services.
+#[must_use]
+pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<Deployment> {
+    let stack = visible_stack(view, name)?;
+    let mut deployment = match number.filter(|number| *number != stack.deployment.number) {
+        Some(number) => stack.former_deployments.iter().find(|former| former.number == number)?.clone(),
+        None => Deployment { services: describe_services(&view.state, stack), ..summarize(stack) },
+    };
+    view.redact_error(&mut deployment.message);
+    deployment.services.iter_mut().for_each(|service| view.redact_error(&mut service.message));
+    Some(deployment)
+}
+
+pub(super) fn summarize(Stack { deployment, revisions, .. }: &Stack) -> Deployment {
+    let revision = revisions.last().map_or(0, |entry| entry.api.number);
+    Deployment {
+        number: deployment.number,
+        revision,
+        outcome: deployment.outcome,
+        message: deployment.message.clone(),
+        services: Vec::new(),
+    }
+}
+
+fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
+    let deployment = &stack.deployment;
+    let view = DeploymentView::new(state, stack);
+    let describe = |step: &DeploymentStep| {
+        let observed = view.observations.get(&*step.name);
+        let planned = revision_of(state, deployment.target).service(&step.name).and_then(|service| count_of(&service.spec));
+        let is_taken_back = step.phase == ServicePhase::Done && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
+        ServiceProgress {
+            name: step.name.clone(),
+            id: step.baseline.map(|baseline| baseline.id),
+            phase: if is_taken_back { ServicePhase::RolledBack } else { step.phase },
+            ready: observed.map_or(0, |observed| observed.ready.min(observed.desired)),
+            desired: observed.map_or(planned.unwrap_or(1), |observed| observed.desired),
+            message: match step.phase {
+                ServicePhase::Waiting => view.describe_wait(step).unwrap_or_default(),
+                ServicePhase::Updating if !deployment.outcome.is_final() => observed.map(describe_update).unwrap_or_default(),
+                ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
+                _ => step.message.clone(),
+            },
+            failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),
+        }
+    };
+    let mut services: Vec<_> = deployment.steps.iter().map(describe).collect();
+    for failed in deployment.failed_steps.iter().map(describe) {
+        match services.iter_mut().find(|service| service.name == failed.name) {
+            Some(service) if service.phase == ServicePhase::Failed => {}
+            Some(service) if service.phase == ServicePhase::Unchanged => *service = failed,
+            Some(service) => *service = ServiceProgress { phase: service.phase, ..failed },
+            None => services.push(failed),
+        }
+    }
+    services
+}
+
+fn describe_update(observed: &Observation<'_>) -> String {
+    match observed.describe_trouble() {
+        _ if observed.is_ready() => "verifying that the tasks are stable".to_owned(),
+        trouble if trouble.is_empty() && is_paused(observed.service) => "the paused update resumes when its new tasks run".to_owned(),
+        trouble => trouble,
+    }
+}

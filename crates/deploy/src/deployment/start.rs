@@ -1,0 +1,98 @@
+//! Accepts a deployment: records its revision, and replaces the deployment that runs.
+
+use super::{
+    baseline::baseline_of,
+    observation::{Observation, is_paused},
+    progress::summarize,
+    verdict::{end_deployment, orphan_deadline, set_outcome},
+};
+use crate::history::{History, current_payload_versions, stack_services};
+use std::sync::Arc;
+use swarm_state::{Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State};
+use swarm_types::{
+    IdSource, Timestamp,
+    deploy::{Outcome, RollbackScope},
+};
+
+const TIMEOUT_SECONDS: u64 = 600;
+/// A client that asks for an older deployment gets an error.
+const FORMER_DEPLOYMENTS_MAX: usize = 10;
+
+#[derive(Debug, Clone, Default)]
+pub struct DeploymentOptions {
+    pub author: DeploymentAuthor,
+    /// The author's name in the history.
+    pub created_by: String,
+    /// The services to deploy, in order. The other services of the revision stay as they are, and those that it lacks are removed.
+    pub services: Vec<String>,
+    pub rollback: RollbackScope,
+    /// Zero selects the default.
+    pub timeout_seconds: u64,
+    /// The revision that a rollback restores.
+    pub restores: Option<u64>,
+}
+
+/// Returns the number of the deployment, and the changes that store it. It takes no step yet.
+pub fn start_deployment(
+    state: &State,
+    name: &str,
+    revision: StackRevision,
+    options: DeploymentOptions,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> (u64, Vec<Change>) {
+    let mut old = state.stacks().named(name).map(|stack| Stack::clone(stack));
+    if let Some(old) = old.as_mut().filter(|old| !old.deployment.outcome.is_final()) {
+        old.deployment.message = format!("a newer deployment by {} has replaced this one", options.created_by);
+        end_deployment(old, Outcome::Superseded, now);
+    }
+    let mut former_deployments: Vec<_> =
+        old.iter().flat_map(|old| old.former_deployments.iter().cloned().chain([summarize(old)])).collect();
+    former_deployments.drain(..former_deployments.len().saturating_sub(FORMER_DEPLOYMENTS_MAX));
+
+    // A new stack starts without a history, whether or not the leader has deleted its orphaned predecessor yet.
+    let entries =
+        old.iter().filter(|old| options.restores.is_some() || orphan_deadline(state, old).is_none()).flat_map(|old| old.revisions.clone());
+    let mut history = History::new(state, name, entries.collect());
+    let drift = history.record_drift(|| live_outcome(state, name), ids);
+    let pruned = stack_services(state, name).filter(|live| revision.service(&live.current.spec.name).is_none());
+    let prune = pruned.map(|live| (live.current.spec.name.clone(), baseline_of(live))).collect();
+    let target = history.record(revision, &options.created_by, options.restores, now);
+    let fallback =
+        drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
+    let (revisions, mut changes) = history.finish(fallback);
+
+    let number = old.as_ref().map_or(0, |old| old.deployment.number) + 1;
+    let deployment = StackDeployment {
+        number,
+        author: options.author,
+        target,
+        fallback,
+        is_rollback: options.restores.is_some(),
+        outcome: Outcome::Deploying,
+        message: String::new(),
+        timeout_seconds: if options.timeout_seconds == 0 { TIMEOUT_SECONDS } else { options.timeout_seconds },
+        progressed_at: now,
+        steps: options.services.iter().map(|name| new_step(state, name)).collect(),
+        failed_steps: Vec::new(),
+        prune,
+        payload_baseline: current_payload_versions(state, name),
+    };
+    let version = old.map(|old| old.version).unwrap_or_default();
+    let mut stack = Stack { id: Stack::id_of(name), version, name: name.to_owned(), revisions, deployment, former_deployments };
+    set_outcome(&mut stack, Outcome::Deploying, now);
+    changes.push(Change::update(Object::Stack(Arc::new(stack))));
+    (number, changes)
+}
+
+pub(super) fn new_step(state: &State, name: &str) -> DeploymentStep {
+    DeploymentStep { name: name.to_owned(), baseline: state.service_named(name).map(|live| baseline_of(live)), ..DeploymentStep::default() }
+}
+
+/// Judges the services that other clients have deployed.
+fn live_outcome(state: &State, stack: &str) -> Outcome {
+    let services = stack_services(state, stack).filter(|service| service.job.is_none());
+    let mut observations = services.map(|service| Observation::of(state, service, Timestamp::default()));
+    let has_failed = observations.any(|observed| is_paused(observed.service) || !observed.is_ready() && !observed.is_starting());
+    if has_failed { Outcome::Failed } else { Outcome::Succeeded }
+}

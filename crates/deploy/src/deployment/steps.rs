@@ -1,0 +1,215 @@
+//! Takes the steps of a deployment that are due.
+
+use super::{
+    LeaderTime,
+    baseline::{baseline_of, find_other_author, staged_revision_index},
+    judgement::{Judge, is_rolled_back, stop_job_retries},
+    observation::Observation,
+    verdict::{end_deployment, fail_deployment},
+    waiting::{DeploymentView, has_begun, has_failed, is_open},
+};
+use crate::history::{capture_service, count_of, is_same_service, revision_of, with_count};
+use std::{sync::Arc, time::Duration};
+use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
+use swarm_types::{
+    JobStatus, PayloadId, Timestamp, UpdateState, UpdateStatus, Version,
+    deploy::{Outcome, PayloadVersions, ServicePhase},
+};
+
+/// Collects the changes of one batch. All methods but [`add`](Self::add) need the rights of the deployment's author.
+pub trait StackWriter {
+    type Error;
+
+    /// Includes the collected changes.
+    fn state(&self) -> &State;
+    fn add(&mut self, guards: Vec<Guard>, changes: Vec<Change>) -> Result<(), Self::Error>;
+    /// `deployed` has the versions of the stack's secrets and configs. A rollback passes `None`, and restores those of each service.
+    fn put_services(&mut self, services: &[RevisionService], deployed: Option<&PayloadVersions>) -> Result<(), Self::Error>;
+    fn remove_service(&mut self, service: &Arc<Service>) -> Result<(), Self::Error>;
+    fn make_payload_current(&mut self, id: PayloadId, version: u64) -> Result<(), Self::Error>;
+}
+
+/// Bounds the time of one call. A longer chain of unchanged services continues in the next one.
+const ROUNDS_MAX: usize = 16;
+/// A stored time that is further ahead comes from a wrong clock, and would suspend the timeout.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5);
+
+/// Takes the due steps and records them in the stack, in one batch. Adds no change if there is nothing to do.
+pub fn advance_deployment<W: StackWriter>(writer: &mut W, name: &str, time: LeaderTime) -> Result<(), W::Error> {
+    let services_changed = writer.state().changed(Table::Services);
+    for _ in 0..ROUNDS_MAX {
+        let state = writer.state().clone();
+        let Some(stored) = state.stacks().named(name).filter(|stack| !stack.deployment.outcome.is_final()) else { break };
+        let mut stack = Stack::clone(stored);
+        run_round(writer, &DeploymentView::new(&state, stored), &mut stack, time)?;
+        if stack == **stored {
+            break;
+        }
+        stack.deployment.progressed_at = time.now;
+        writer.add(Vec::new(), vec![Change::update(Object::Stack(Arc::new(stack)))])?;
+        // A written service gets its revision only at the commit.
+        if writer.state().changed(Table::Services) != services_changed {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Does the first of these that applies: yield to another client, record phases, fail, succeed, begin steps, time out.
+fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &mut Stack, time: LeaderTime) -> Result<(), W::Error> {
+    let state = writer.state().clone();
+    let deployment = stack.deployment.clone();
+    if let Some(message) = describe_interference(&state, &deployment) {
+        stack.deployment.fallback = None;
+        fail_deployment(&state, stack, message, time.now);
+        return Ok(());
+    }
+    if deployment.progressed_at > time.now.after(CLOCK_SKEW_MAX) {
+        stack.deployment.progressed_at = time.now;
+        stack.deployment.steps.iter_mut().for_each(|step| step.started_at = step.started_at.min(time.now));
+        return Ok(());
+    }
+    let judge = Judge { state: &state, view, deployment: &deployment, time };
+    writer.add(Vec::new(), stack.deployment.steps.iter_mut().flat_map(|step| judge.judge(step)).collect())?;
+    if stack.deployment != deployment {
+        return Ok(());
+    }
+    let describe_failure = |step: &DeploymentStep| format!("service {}: {}", step.name, step.message);
+    let mut failed = deployment.steps.iter().filter(|step| has_failed(step.phase));
+    let is_finished = !deployment.steps.iter().any(|step| is_open(step.phase));
+    let is_due = |step: &DeploymentStep| !has_begun(step) && view.describe_wait(step).is_none();
+    // A rollback lets the other services finish, because nothing follows its failure.
+    if let Some(step) = failed.find(|step| !view.graph.is_optional(&step.name)).filter(|_| is_finished || !deployment.is_rollback) {
+        fail_deployment(&state, stack, describe_failure(step), time.now);
+    } else if is_finished && view.running_migrations.is_empty() {
+        complete_stack(writer, &deployment)?;
+        end_deployment(stack, if deployment.outcome == Outcome::RollingBack { Outcome::RolledBack } else { Outcome::Succeeded }, time.now);
+    } else if deployment.steps.iter().any(is_due) {
+        begin_steps(writer, &mut stack.deployment, is_due, time.now)?;
+    } else if judge.has_timed_out() {
+        let message = format!("no progress within {} s", deployment.timeout_seconds);
+        for step in stack.deployment.steps.iter_mut().filter(|step| is_open(step.phase)) {
+            let Some(observed) = view.observations.get(&*step.name) else { continue };
+            step.phase = ServicePhase::Failed;
+            step.message =
+                Some(observed.describe_trouble()).filter(|text| !text.is_empty()).unwrap_or_else(|| "its tasks are not ready".to_owned());
+            step.failed_task = observed.last_failure.map(|task| task.id);
+            writer.add(Vec::new(), stop_job_retries(observed))?;
+        }
+        let cause = stack.deployment.steps.iter().find(|step| has_failed(step.phase)).map(describe_failure);
+        let cause = cause.or_else(|| deployment.steps.iter().find_map(|step| Some(format!("{} {}", step.name, view.describe_wait(step)?))));
+        fail_deployment(&state, stack, format!("{message}: {}", cause.unwrap_or_default()), time.now);
+    }
+    Ok(())
+}
+
+/// Describes a change of another client that the deployment would undo, or would report as its own success.
+fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<String> {
+    let target = revision_of(state, deployment.target);
+    let describe = |name: &str, author: &str| format!("service {name} was changed by another client ({author}) during the deployment");
+    let of_step = |step: &DeploymentStep| {
+        let name = &step.name;
+        let live = state.service_named(name);
+        if step.baseline.is_some_and(|baseline| live.is_none_or(|live| live.id != baseline.id)) {
+            return Some(format!("service {name} was removed during the deployment"));
+        }
+        // A rollback is the verdict on an update or a canary, whichever client has asked for it.
+        let live = live.filter(|live| is_open(step.phase) && !(has_begun(step) && is_rolled_back(live)))?;
+        let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| find_other_author(state, live, baseline))?;
+        (!is_same_service(&capture_service(state, live), target.service(name)?)).then(|| describe(name, author))
+    };
+    let mut pruned = deployment.prune.iter();
+    (deployment.steps.iter().find_map(of_step)).or_else(|| {
+        pruned.find_map(|(name, baseline)| Some(describe(name, find_other_author(state, state.service(baseline.id)?, *baseline)?)))
+    })
+}
+
+fn begin_steps<W: StackWriter>(
+    writer: &mut W,
+    deployment: &mut StackDeployment,
+    is_due: impl Fn(&DeploymentStep) -> bool,
+    now: Timestamp,
+) -> Result<(), W::Error> {
+    let before = writer.state().clone();
+    let due = deployment.steps.iter().filter(|step| is_due(step));
+    let writes: Vec<_> = due.filter_map(|step| plan_write(&before, deployment, step)).collect();
+    if !writes.is_empty() {
+        writer.put_services(&writes, (!deployment.is_rollback).then(|| &revision_of(&before, deployment.target).payload_versions))?;
+    }
+    let after = writer.state().clone();
+    for step in deployment.steps.iter_mut().filter(|step| is_due(step)) {
+        let service = after.service_named(&step.name).expect("the service existed or was written");
+        let old = before.service(service.id);
+        let is_written = old.is_none_or(|old| old.spec_version != service.spec_version);
+        let mut changes = plan_retry(&after, service, now);
+        step.phase = ServicePhase::Updating;
+        step.started_at = now;
+        step.baseline = Some(baseline_of(service));
+        step.owns_update = is_written || service.update.is_none() && !changes.is_empty();
+        if deployment.is_rollback && is_written && old.is_some() {
+            changes.push(mark_rollback(service, now));
+        }
+        // The planner may end the restart delay of a job at any moment, and a new run would kill that task.
+        let retries = old.filter(|old| old.job.is_some()).into_iter().flat_map(|job| Observation::of(&before, job, now).unready);
+        writer.add(retries.map(|task| Guard::At(Key::Task(task.id), task.version)).collect(), changes)?;
+    }
+    // A step may also take a port from another service.
+    for baseline in deployment.steps.iter_mut().filter_map(|step| step.baseline.as_mut()).chain(deployment.prune.values_mut()) {
+        if let Some(service) =
+            after.service(baseline.id).filter(|service| before.version(Key::Service(service.id)) != Some(service.version))
+        {
+            baseline.revision_index = staged_revision_index(&before, service);
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the service is as the revision has it. A count that a client has set during the deployment stays.
+fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep) -> Option<RevisionService> {
+    let mut desired = revision_of(state, deployment.target).service(&step.name)?.clone();
+    let Some(live) = state.service_named(&step.name) else { return Some(desired) };
+    let count = count_of(&live.current.spec);
+    if deployment.is_rollback || step.baseline.is_some_and(|baseline| baseline.replicas != count) {
+        desired.spec = with_count(&desired.spec, count);
+    }
+    let is_unchanged = count_of(&desired.spec) == count
+        && desired.registry_auth == live.current.registry_auth
+        && is_same_service(&capture_service(state, live), &desired);
+    // The next run of a failed job needs the author's rights too.
+    (!is_unchanged || live.job.is_some() && super::needs_retry(state, live)).then_some(desired)
+}
+
+/// Runs a failed job again, or frees the slots of a service that have used up their restarts.
+fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
+    let exhausted = Observation::of(state, service, now).exhausted;
+    match service.job.filter(|_| !exhausted.is_empty()) {
+        Some(job) => {
+            let job = Some(JobStatus { job_iteration: Version { index: job.job_iteration.index + 1 }, last_execution: now });
+            vec![Change::update(Object::Service(Arc::new(Service { job, spec_version: Version::default(), ..service.clone() })))]
+        }
+        None => exhausted.into_iter().map(|task| Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))).collect(),
+    }
+}
+
+/// The updater then follows the rollback policy, and never returns to the replaced spec.
+fn mark_rollback(service: &Service, now: Timestamp) -> Change {
+    let message = "rollback of the stack".to_owned();
+    let update = Some(UpdateStatus { state: UpdateState::RollbackStarted, started_at: Some(now), completed_at: None, message });
+    Change::update(Object::Service(Arc::new(Service { update, canary: None, ..service.clone() })))
+}
+
+/// Prunes, and makes the deployed versions of secrets and configs current.
+fn complete_stack<W: StackWriter>(writer: &mut W, deployment: &StackDeployment) -> Result<(), W::Error> {
+    let state = writer.state().clone();
+    for service in deployment.prune.values().filter_map(|baseline| state.service(baseline.id)) {
+        writer.remove_service(service)?;
+    }
+    for (key, version) in &revision_of(&state, deployment.target).payload_versions {
+        let Some(id) = PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some()) else { continue };
+        let current = state.current_payload_version(id);
+        if current != *version && deployment.payload_baseline.get(key) == Some(&current) {
+            writer.make_payload_current(id, *version)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! Ends a deployment, or turns it into the rollback of its stack.
+
+use super::{
+    baseline::{baseline_of, find_other_author},
+    start::new_step,
+    waiting::{has_begun, has_failed},
+};
+use crate::history::{revision_of, stack_services};
+use std::time::Duration;
+use swarm_state::{Stack, State};
+use swarm_types::{
+    StackRevisionId, Timestamp,
+    deploy::{Outcome, ServicePhase},
+    limits::truncate_status_text,
+};
+
+/// A stack without services stays this long after a failure, so that the client can read the reason.
+const FAILURE_RETENTION: Duration = Duration::from_secs(10);
+
+/// Returns the time at which the leader deletes a stack that has lost all its services, as after `docker stack rm`.
+#[must_use]
+pub fn orphan_deadline(state: &State, stack: &Stack) -> Option<Timestamp> {
+    let deployment = &stack.deployment;
+    let needs_retention = deployment.outcome != Outcome::Succeeded || deployment.steps.is_empty();
+    let deadline = if needs_retention { deployment.progressed_at.after(FAILURE_RETENTION) } else { Timestamp::default() };
+    (deployment.outcome.is_final() && stack_services(state, &stack.name).next().is_none()).then_some(deadline)
+}
+
+/// Ends the deployment, unless it has a revision to return to.
+pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now: Timestamp) {
+    let deployment = &mut stack.deployment;
+    truncate_status_text(&mut reason);
+    deployment.message = match deployment.outcome {
+        Outcome::RollingBack => format!("{}; the rollback failed too: {reason}", deployment.message),
+        _ => reason,
+    };
+    match deployment.fallback.take() {
+        Some(fallback) => begin_rollback(state, stack, fallback, now),
+        None => end_deployment(stack, Outcome::Failed, now),
+    }
+}
+
+/// Takes back the services of the deployment, except jobs and those that another client has changed.
+fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, now: Timestamp) {
+    let deployment = &mut stack.deployment;
+    deployment.target = fallback;
+    deployment.is_rollback = true;
+    deployment.prune.clear();
+    deployment.payload_baseline.clear();
+    for step in std::mem::take(&mut deployment.steps) {
+        let own = step.baseline.and_then(|baseline| {
+            state.service(baseline.id).filter(|live| live.job.is_none() && find_other_author(state, live, baseline).is_none())
+        });
+        match own {
+            Some(_) if revision_of(state, fallback).service(&step.name).is_some() => deployment.steps.push(new_step(state, &step.name)),
+            Some(added) => drop(deployment.prune.insert(step.name.clone(), baseline_of(added))),
+            None => {}
+        }
+        deployment.failed_steps.extend(has_failed(step.phase).then_some(step));
+    }
+    set_outcome(stack, Outcome::RollingBack, now);
+}
+
+pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
+    stack.deployment.fallback = None;
+    stack.deployment.steps.iter_mut().filter(|step| !has_begun(step)).for_each(|step| step.phase = ServicePhase::Skipped);
+    set_outcome(stack, outcome, now);
+}
+
+/// A revision that has succeeded once stays a target for rollbacks.
+pub(super) fn set_outcome(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
+    stack.deployment.outcome = outcome;
+    stack.deployment.progressed_at = now;
+    if let Some(entry) = stack.revisions.last_mut().filter(|entry| entry.api.outcome != Outcome::Succeeded) {
+        entry.api.outcome = outcome;
+    }
+}

@@ -1,0 +1,65 @@
+//! Builds revisions from the services of a state, and compares them.
+
+use super::stack_services;
+use crate::with_network_names;
+use std::sync::Arc;
+use swarm_planner::canonical_spec;
+use swarm_state::{Key, RevisionService, Service, StackRevision, State, StoredSpec};
+use swarm_types::{IdSource, PayloadId, ServiceSpec, StackRevisionId, Version, deploy::PayloadVersions};
+
+/// Returns the stack as the state has it, without an order and a source.
+pub fn capture_revision(state: &State, stack: &str, ids: &mut dyn IdSource) -> StackRevision {
+    let mut services: Vec<_> = stack_services(state, stack).map(|service| capture_service(state, service)).collect();
+    services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
+    let payload_versions = current_payload_versions(state, stack);
+    StackRevision { id: StackRevisionId::from_random(ids.random()), version: Version::default(), services, payload_versions, source: None }
+}
+
+/// A forced restart is no part of a revision.
+pub(crate) fn capture_service(state: &State, service: &Service) -> RevisionService {
+    let StoredSpec { spec, payload_versions, registry_auth, .. } = service.current.clone();
+    let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
+    spec.task_template.force_update = 0;
+    RevisionService { spec: Arc::new(spec), payload_versions, registry_auth, depends_on: Vec::new() }
+}
+
+pub(crate) fn current_payload_versions(state: &State, stack: &str) -> PayloadVersions {
+    let ids = state.stack_objects(stack).filter_map(|object| match object.key() {
+        Key::Secret(id) => Some(PayloadId::from(id)),
+        Key::Config(id) => Some(PayloadId::from(id)),
+        _ => None,
+    });
+    ids.map(|id| (id.to_string(), state.current_payload_version(id))).collect()
+}
+
+/// Ignores the count, the order and the credentials.
+pub(crate) fn is_same_service(one: &RevisionService, other: &RevisionService) -> bool {
+    let comparable = |service: &RevisionService| canonical_spec(&with_count(&service.spec, None));
+    one.payload_versions == other.payload_versions && (one.spec == other.spec || comparable(one) == comparable(other))
+}
+
+/// Returns the names of the services that differ, or that only one revision has.
+pub(super) fn changed_services<'a>(old: &'a StackRevision, new: &'a StackRevision) -> impl Iterator<Item = &'a str> {
+    let written = new.services.iter().filter(|new| old.service(&new.spec.name).is_none_or(|old| !is_same_service(old, new)));
+    written.chain(old.services.iter().filter(|old| new.service(&old.spec.name).is_none())).map(|service| &*service.spec.name)
+}
+
+/// Returns the id and both versions of each secret and config that differs.
+pub(super) fn changed_payloads<'a>(old: &'a StackRevision, new: &'a StackRevision) -> impl Iterator<Item = (&'a str, [u64; 2])> {
+    let shared = new.payload_versions.iter().filter_map(|(id, new)| Some((&**id, [*old.payload_versions.get(id)?, *new])));
+    shared.filter(|(_, [old, new])| old != new)
+}
+
+pub(super) fn is_same_revision(one: &StackRevision, other: &StackRevision) -> bool {
+    changed_services(one, other).next().is_none() && changed_payloads(one, other).next().is_none()
+}
+
+pub(crate) fn count_of(spec: &ServiceSpec) -> Option<u64> {
+    spec.mode.replicated.as_ref()?.replicas
+}
+
+pub(crate) fn with_count(spec: &ServiceSpec, count: Option<u64>) -> Arc<ServiceSpec> {
+    let mut spec = spec.clone();
+    spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = count);
+    Arc::new(spec)
+}

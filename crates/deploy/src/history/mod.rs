@@ -1,0 +1,34 @@
+//! Keeps the revisions of a stack. A revision holds all its services, also those that the deployed file lacks and does not prune.
+
+mod contents;
+mod queries;
+mod recording;
+
+pub use contents::capture_revision;
+pub(crate) use contents::{capture_service, count_of, current_payload_versions, is_same_service, with_count};
+pub use queries::{RevisionError, diff_payloads, diff_revisions, plan_rollback, stack_history, stack_source};
+pub(crate) use recording::History;
+
+use std::sync::Arc;
+use swarm_access::View;
+use swarm_state::{Change, Object, Service, Stack, StackRevision, State};
+use swarm_types::StackRevisionId;
+
+/// Deletes a stack's deployment and history, and none of its objects.
+#[must_use]
+pub fn delete_stack(state: &State, stack: &Arc<Stack>) -> Vec<Change> {
+    let revisions = stack.revisions.iter().map(|entry| Object::StackRevision(Arc::clone(revision_of(state, entry.id))));
+    revisions.chain([Object::Stack(Arc::clone(stack))]).map(|object| Change::delete(&object)).collect()
+}
+
+pub(crate) fn visible_stack<'a>(view: &'a View, name: &str) -> Option<&'a Arc<Stack>> {
+    view.state.stacks().named(name).filter(|_| view.principal.rights.covers(Some(name)))
+}
+
+pub(crate) fn revision_of(state: &State, id: StackRevisionId) -> &Arc<StackRevision> {
+    state.stacks().revision(id).expect("a stack names only stored revisions")
+}
+
+pub(crate) fn stack_services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
+    state.stack_objects(stack).filter_map(|object| state.service(object.as_service()?.id))
+}

@@ -1,0 +1,130 @@
+//! Lists and compares the revisions of a stack, and chooses what a rollback restores.
+
+use super::{
+    History,
+    contents::{changed_payloads, changed_services, count_of, is_same_revision, with_count},
+    revision_of, visible_stack,
+};
+use crate::{diff_services, order::is_job};
+use swarm_access::View;
+use swarm_state::{RevisionEntry, RevisionService, Stack, StackRevision, State};
+use swarm_types::{
+    PayloadId, ServiceSpec,
+    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, Outcome, Revision, StackSource},
+    validate::ImageReference,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RevisionError {
+    #[error("stack {0} has no history; it begins with the first `swarm stack deploy`")]
+    NoHistory(String),
+    #[error("stack {stack} has no revision {number}; `swarm stack history {stack}` lists them")]
+    Unknown { stack: String, number: u64 },
+    #[error("stack {0} has no earlier revision that succeeded; choose one with --to")]
+    NoGoodRevision(String),
+    #[error("revision {number} cannot be restored, because a secret or config of service {service} was removed")]
+    PayloadRemoved { number: u64, service: String },
+}
+
+/// Returns the revisions, newest first.
+#[must_use]
+pub fn stack_history(view: &View, name: &str) -> Vec<Revision> {
+    visible_stack(view, name).iter().flat_map(|stack| stack.revisions.iter().rev()).map(|entry| entry.api.clone()).collect()
+}
+
+/// Returns the stack file of the newest revision that has one.
+#[must_use]
+pub fn stack_source<'a>(view: &'a View, name: &str) -> Option<&'a StackSource> {
+    visible_stack(view, name)?.revisions.iter().rev().find_map(|entry| revision_of(&view.state, entry.id).source.as_ref())
+}
+
+/// `to` defaults to the newest revision, and `from` to the one before `to`. The oldest revision is compared with an empty stack.
+pub fn diff_revisions(view: &View, name: &str, from: Option<u64>, to: Option<u64>) -> Result<Vec<ObjectChange>, RevisionError> {
+    let state = &view.state;
+    let stack = require_stack(view, name)?;
+    let to = find_entry(stack, to.or(stack.revisions.last().map(|entry| entry.api.number)).unwrap_or_default())?;
+    let from = from.map(|number| find_entry(stack, number)).transpose()?;
+    let from = from.or_else(|| stack.revisions.iter().rfind(|entry| entry.api.number < to.api.number));
+    let new = revision_of(state, to.id);
+    let empty = StackRevision { services: Vec::new(), ..StackRevision::clone(new) };
+    let old = from.map_or(&empty, |entry| revision_of(state, entry.id));
+    let describe = |name: &str| {
+        let (action, fields) = match (old.service(name), new.service(name)) {
+            (Some(old), Some(new)) => {
+                (ObjectAction::Update, diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions)))
+            }
+            (None, _) => (ObjectAction::Create, Vec::new()),
+            (_, None) => (ObjectAction::Remove, Vec::new()),
+        };
+        ObjectChange { name: name.to_owned(), action, fields, ..ObjectChange::default() }
+    };
+    Ok(diff_payloads(state, old, new).into_iter().chain(changed_services(old, new).map(describe)).collect())
+}
+
+/// Lists the secrets and configs whose versions differ.
+#[must_use]
+pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) -> Vec<ObjectChange> {
+    let describe = |(id, versions): (&str, [u64; 2])| {
+        let id = PayloadId::parse(id).ok()?;
+        let kind = if state.secret(id.into()).is_some() { ObjectKind::Secret } else { ObjectKind::Config };
+        let [old, new] = versions.map(|version| Some(version.to_string()));
+        let fields = vec![FieldChange { path: "Version".to_owned(), old, new }];
+        Some(ObjectChange { kind, name: state.payload(id)?.name.clone(), id: id.to_string(), fields, ..ObjectChange::default() })
+    };
+    changed_payloads(old, new).filter_map(describe).collect()
+}
+
+/// Returns the number of the revision that a rollback restores, and that revision with the current counts and without its jobs.
+pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, StackRevision), RevisionError> {
+    let state = &view.state;
+    let stack = require_stack(view, name)?;
+    let entry = match to {
+        Some(number) => find_entry(stack, number)?,
+        None => find_earlier_success(state, stack).ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
+    };
+    let number = entry.api.number;
+    let mut revision = without_jobs(revision_of(state, entry.id));
+    for RevisionService { spec, payload_versions, registry_auth, .. } in &mut revision.services {
+        if spec.task_template.payloads(payload_versions).any(|id| state.payload_data(id.payload, id.number).is_none()) {
+            return Err(RevisionError::PayloadRemoved { number, service: spec.name.clone() });
+        }
+        let Some(live) = state.service_named(&spec.name).map(|live| &live.current) else { continue };
+        *spec = with_count(spec, count_of(&live.spec));
+        // The old credentials may have expired. `None` keeps the current ones.
+        registry_auth.take_if(|_| live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec));
+    }
+    Ok((number, revision))
+}
+
+/// After a failure or a change by another client, this is the last good revision. Otherwise it is the last good one with other specs.
+fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
+    let newest = stack.revisions.last()?;
+    let is_live = newest.api.outcome == Outcome::Succeeded && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
+    let live = is_live.then(|| without_jobs(revision_of(state, newest.id)));
+    let differs =
+        |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &without_jobs(revision_of(state, entry.id))));
+    stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded && differs(entry))
+}
+
+fn without_jobs(revision: &StackRevision) -> StackRevision {
+    let mut revision = revision.clone();
+    revision.services.retain(|service| !is_job(&service.spec));
+    revision
+}
+
+fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
+    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
+    Some((image.domain, image.path))
+}
+
+fn require_stack<'a>(view: &'a View, name: &str) -> Result<&'a Stack, RevisionError> {
+    visible_stack(view, name).map(|stack| &**stack).ok_or_else(|| RevisionError::NoHistory(name.to_owned()))
+}
+
+fn find_entry(stack: &Stack, number: u64) -> Result<&RevisionEntry, RevisionError> {
+    stack
+        .revisions
+        .iter()
+        .find(|entry| entry.api.number == number)
+        .ok_or_else(|| RevisionError::Unknown { stack: stack.name.clone(), number })
+}

@@ -1,0 +1,49 @@
+use crate::world::World;
+use swarm_deploy::{plan_rollback, stack_history};
+use swarm_types::deploy::RollbackScope::{Service, Stack};
+
+fn lines(world: &World) -> Vec<String> {
+    let revisions = stack_history(&world.view(), "shop").into_iter();
+    revisions
+        .map(|revision| format!("{} {} {}: {}", revision.number, revision.created_by, revision.outcome, revision.description))
+        .collect()
+}
+
+fn default_target(world: &World) -> Option<u64> {
+    plan_rollback(&world.view(), "shop", None).ok().map(|(number, _)| number)
+}
+
+#[test]
+fn an_unchanged_spec_or_count_is_no_revision() {
+    let mut world = World::deployed("web=1");
+    assert_eq!(default_target(&world), None);
+    for file in ["web=2", "web=2", "web=2 x3"] {
+        assert_eq!(world.deploy(file), "succeeded");
+    }
+    assert_eq!(lines(&world), ["2 ann succeeded: changed web", "1 ann succeeded: created"]);
+    assert_eq!((default_target(&world), world.running("web").len(), world.state.stacks().revisions().count()), (Some(1), 3, 2));
+    world.update("web=fix");
+    assert_eq!(default_target(&world), Some(2));
+}
+
+#[test]
+fn the_history_is_bounded_and_keeps_the_last_good_revision() {
+    for (padding, kept) in [(0, 10), (2 << 20, 4)] {
+        let mut world = World::deployed("db=1; web=1");
+        for number in 0..=kept {
+            world.start(&format!("db=stuck; web=v{number}{} healthy:db", "x".repeat(padding)), Service);
+        }
+        assert_eq!((lines(&world).len(), world.state.stacks().revisions().count(), default_target(&world)), (kept, kept, Some(1)));
+    }
+}
+
+#[test]
+fn a_stack_returns_to_what_really_ran() {
+    let mut world = World::deployed("db=1; web=1");
+    world.update("db=fix");
+    world.run_for(20);
+    world.start("db=2; web=bad reverts", Stack);
+    assert!(world.finish().starts_with("rolled back service web: update rolled back"), "{}", world.finish());
+    assert_eq!([world.running("db"), world.running("web")], [["fix"], ["1"]]);
+    assert_eq!(lines(&world)[..2], ["3 ann rolled back: changed db, web", "2 bob succeeded: changed db outside a stack deployment"]);
+}

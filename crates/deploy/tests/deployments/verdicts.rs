@@ -1,0 +1,68 @@
+use crate::world::World;
+use swarm_types::deploy::{RollbackScope::*, ServicePhase};
+
+#[test]
+fn an_unchanged_stack_succeeds_at_once_and_then_writes_nothing() {
+    let file = "db=1; migrate=1 job healthy:db; web=1 completed:migrate";
+    let mut world = World::deployed(file);
+    assert_eq!((&*world.deploy(file), world.seconds), ("succeeded", 0));
+    assert!(world.deployment().services.iter().all(|service| service.phase == ServicePhase::Unchanged));
+    let applied = world.state.applied();
+    world.run_for(20);
+    assert_eq!(world.state.applied(), applied);
+}
+
+#[test]
+fn a_failure_is_prompt_and_the_same_file_tries_again() {
+    for (old, new, reason) in [
+        ("db=1", "web=bad x3", "exit 1"),
+        ("db=1", "web=bad x3 once", "exit 1"),
+        ("web=1 x3", "web=bad x3", "update paused"),
+        ("web=1 x3", "web=bad x3 reverts", "update rolled back"),
+    ] {
+        let mut world = World::deployed(old);
+        assert!(world.deploy(new).starts_with(&format!("failed service web: {reason}")), "{new}: {}", world.finish());
+        assert!(world.seconds < 30 && world.deployment().services[0].failed_task.is_some(), "{new}");
+        world.run_for(20);
+        assert!(world.deploy(new).starts_with("failed service web") && world.seconds < 30, "{new}: {}", world.finish());
+        world.run_for(20);
+        world.is_cured = true;
+        assert_eq!((&*world.deploy(new), world.running("web")), ("succeeded", vec!["bad"; 3]), "{new}");
+    }
+}
+
+#[test]
+fn retries_of_a_paused_update_take_no_further_replica() {
+    let mut world = World::deployed("web=1 x3");
+    for _ in 0..3 {
+        assert!(world.deploy("web=unhealthy x3").starts_with("failed"));
+        assert_eq!(world.running("web"), ["1", "1"]);
+    }
+}
+
+#[test]
+fn a_crash_loop_counts_only_when_the_other_services_have_started() {
+    let mut world = World::new();
+    world.start("db=slow; web=bad", Service);
+    world.run_for(80);
+    assert_eq!(world.clone().finish(), "failed service web: exit 1");
+    world.is_cured = true;
+    assert_eq!(world.finish(), "succeeded");
+}
+
+#[test]
+fn the_changes_of_other_clients_are_not_undone() {
+    let mut started = World::deployed("db=1; web=1; gone=1");
+    started.start("db=2; web=2 healthy:db", Stack);
+    for name in ["db", "web", "gone"] {
+        let mut world = started.clone();
+        world.update(&format!("{name}=fix"));
+        assert_eq!(world.finish(), format!("failed service {name} was changed by another client (bob) during the deployment"));
+        assert!(world.images().contains(&format!("{name}=fix")));
+    }
+    let mut world = started.clone();
+    world.remove("web");
+    assert_eq!((&*world.finish(), &*world.images()), ("failed service web was removed during the deployment", "db=2 gone=1"));
+    started.update("web=1 x3");
+    assert_eq!((&*started.finish(), started.running("web")), ("succeeded", vec!["2"; 3]));
+}

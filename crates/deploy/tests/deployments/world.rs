@@ -1,0 +1,259 @@
+//! A cluster on virtual time. The image decides what a container does.
+//!
+//! `bad` exits a second after its start, and `unhealthy` fails before it runs.
+//! `slow` needs a minute to become healthy or to complete, and `stuck` never does either.
+
+use serde_json::json;
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use swarm_access::{Principal, View};
+use swarm_deploy::*;
+use swarm_planner::{Planner, new_service, record_revision, record_statuses, remove_service, update_service};
+use swarm_state::{Batch, Change, Cluster, Guard, Object, RevisionService, Service, State, Task};
+use swarm_types::{deploy::*, *};
+
+const TICKS_MAX: usize = 2000;
+
+#[derive(Clone)]
+struct Ids(u64);
+
+impl IdSource for Ids {
+    fn random(&mut self) -> [u8; 16] {
+        self.0 += 1;
+        u128::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_be_bytes()
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct World {
+    pub(crate) state: State,
+    time: LeaderTime,
+    ids: Ids,
+    pub(crate) seconds: u64,
+    /// While set, `bad` works.
+    pub(crate) is_cured: bool,
+    pub(crate) job_tasks: BTreeSet<TaskId>,
+}
+
+/// Parses services such as `db=1; migrate=1 job healthy:db; web=1 x3 completed:migrate`.
+pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
+    let parse_service = |line: &str| {
+        let mut words = line.split_whitespace();
+        let (name, image) = words.next().and_then(|word| word.split_once('=')).expect("NAME=IMAGE");
+        let mut spec = json!({"Name": name, "Labels": {STACK_LABEL: "shop"}, "TaskTemplate": {"ContainerSpec": {"Image": image}}, "Mode": {"Replicated": {"Replicas": 1}}});
+        let mut depends_on = Vec::new();
+        for word in words {
+            let (key, service) = word.split_once(':').unwrap_or((word, ""));
+            let mut depend =
+                |condition| depends_on.push(Dependency { service: service.to_owned(), condition, optional: key == "optional" });
+            match key {
+                "job" => spec["Mode"] = json!({"ReplicatedJob": {}}),
+                "global" => spec["Mode"] = json!({"Global": {}}),
+                "x3" => spec["Mode"]["Replicated"]["Replicas"] = json!(3),
+                "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
+                "reverts" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"}),
+                "started" => depend(DependencyCondition::Started),
+                "healthy" => depend(DependencyCondition::Healthy),
+                "completed" | "optional" => depend(DependencyCondition::CompletedSuccessfully),
+                _ => panic!("unknown word {word}"),
+            }
+        }
+        StackServiceSpec { spec: serde_json::from_value(spec).expect("a spec"), depends_on }
+    };
+    file.split(';').map(parse_service).collect()
+}
+
+fn image_of(template: &TaskSpec) -> &str {
+    &template.container_spec.as_ref().expect("a container").image
+}
+
+impl World {
+    pub(crate) fn new() -> Self {
+        let now = Timestamp::from_nanos(1_000_000_000_000_000);
+        let time = LeaderTime { now, leader_since: now };
+        let mut world = Self { state: State::default(), time, ids: Ids(0), seconds: 0, is_cured: false, job_tasks: BTreeSet::new() };
+        let cluster = Cluster::new(swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now), String::new());
+        let nodes = [1, 2].map(|number| Object::Node(Arc::new(swarm_fixtures::ready_node(NodeId::from_random([number; 16]), "host", now))));
+        world.apply(Actor::Operator, nodes.into_iter().chain([Object::Cluster(Arc::new(cluster))]).map(Change::create).collect());
+        world
+    }
+
+    #[track_caller]
+    pub(crate) fn deployed(file: &str) -> Self {
+        let mut world = Self::new();
+        assert_eq!(world.deploy(file), "succeeded");
+        world
+    }
+
+    fn apply(&mut self, by: Actor, changes: Vec<Change>) {
+        if !changes.is_empty() {
+            let mut outcome = self.state.apply(self.state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
+            outcome.results.remove(0).expect("the batch applies");
+        }
+    }
+
+    fn put(&mut self, spec: ServiceSpec, author: &str) {
+        let mut changes = match self.state.service_named(&spec.name) {
+            Some(live) if *live.current.spec == spec => return,
+            Some(live) => update_service(live, spec, self.time.now, &mut self.ids),
+            None => new_service(spec, self.time.now, &mut self.ids).1,
+        };
+        for change in &mut changes {
+            if let Change::Put { object: Object::Service(service), .. } = change {
+                record_revision(&self.state, Arc::make_mut(service), author, self.time.now);
+            }
+        }
+        self.apply(Actor::Operator, changes);
+    }
+
+    /// Writes services as the docker CLI does.
+    pub(crate) fn update(&mut self, file: &str) {
+        parse(file).into_iter().for_each(|service| self.put(service.spec, "bob"));
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.apply(Actor::Operator, remove_service(self.state.service_named(name).expect("the service exists")));
+    }
+
+    /// Accepts a deployment that prunes.
+    pub(crate) fn start(&mut self, file: &str, rollback: RollbackScope) {
+        let mut outcome = Self::new();
+        outcome.update(file);
+        let mut revision = capture_revision(&outcome.state, "shop", &mut self.ids);
+        let mut services = parse(file);
+        services.sort_by_key(|service| service.spec.name.clone());
+        revision.services.iter_mut().zip(&services).for_each(|(stored, service)| stored.depends_on.clone_from(&service.depends_on));
+        let services = services.into_iter().map(|service| service.spec.name).collect();
+        let options = DeploymentOptions { services, rollback, created_by: "ann".into(), ..DeploymentOptions::default() };
+        let (_, changes) = start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
+        self.apply(Actor::Operator, changes);
+        self.seconds = 0;
+        self.advance();
+    }
+
+    pub(crate) fn deploy(&mut self, file: &str) -> String {
+        self.start(file, RollbackScope::Service);
+        self.finish()
+    }
+
+    /// Returns the outcome and its message.
+    pub(crate) fn finish(&mut self) -> String {
+        self.run_until(Self::is_finished);
+        let Deployment { outcome, message, .. } = self.deployment();
+        format!("{outcome} {message}").trim().to_owned()
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.deployment().outcome.is_final()
+    }
+
+    pub(crate) fn run_until(&mut self, holds: impl Fn(&Self) -> bool) {
+        for _ in 0..TICKS_MAX {
+            if holds(self) {
+                return;
+            }
+            self.tick();
+        }
+        panic!("the condition never holds: {:#?}", self.deployment());
+    }
+
+    pub(crate) fn run_for(&mut self, seconds: u64) {
+        (0..seconds).for_each(|_| self.tick());
+    }
+
+    /// The new leader starts an hour later, from a snapshot.
+    pub(crate) fn elect(&mut self) {
+        let mut snapshot = Vec::new();
+        self.state.write_to(&mut snapshot).expect("a snapshot");
+        self.state = State::read_from(&mut &snapshot[..]).expect("a state");
+        let now = self.time.now.after(Duration::from_secs(3600));
+        self.time = LeaderTime { now, leader_since: now };
+        self.advance();
+    }
+
+    fn advance(&mut self) {
+        let time = self.time;
+        let Ok(()) = advance_deployment(self, "shop", time);
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.seconds += 1;
+        self.time.now = self.time.now.after(Duration::from_secs(1));
+        for task in self.state.clone().tasks().filter(|task| swarm_planner::is_on_node(task)) {
+            self.job_tasks.extend(task.job_iteration.filter(|_| task.status.state == TaskState::Running).map(|_| task.id));
+            let state = self.next_state(task).max(task.status.state);
+            let container_status = (state >= TaskState::Starting).then(|| ContainerStatus { pid: 1, ..ContainerStatus::default() });
+            let err = if state == TaskState::Failed { "exit 1".to_owned() } else { String::new() };
+            let reports = [(task.id, TaskStatus { state, container_status, err, ..task.status.clone() })];
+            self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
+        }
+        self.advance();
+        let plan = Planner::new(&self.state).leading_since(self.time.leader_since).plan(&self.state, self.time.now, &mut self.ids);
+        self.apply(Actor::Planner, plan.changes);
+        self.advance();
+    }
+
+    fn next_state(&self, task: &Task) -> TaskState {
+        let image = image_of(&self.state.spec(task.spec).expect("a template").template);
+        let is_job = task.job_iteration.is_some();
+        let lingers = image == "stuck" || image == "slow" && self.time.now.since(task.updated_at).as_secs() < 60;
+        match (task.desired_state, task.status.state) {
+            (desired, _) if desired >= TaskState::Shutdown => TaskState::Shutdown,
+            (TaskState::Ready, _) => TaskState::Ready,
+            (_, state) if state < TaskState::Starting => TaskState::Starting,
+            (_, TaskState::Starting) if image == "unhealthy" => TaskState::Failed,
+            (_, TaskState::Starting) if is_job || !lingers => TaskState::Running,
+            (_, TaskState::Running) if image == "bad" && !self.is_cured => TaskState::Failed,
+            (_, TaskState::Running) if is_job && !lingers => TaskState::Complete,
+            (_, state) => state,
+        }
+    }
+
+    pub(crate) fn view(&self) -> View {
+        View { state: self.state.clone(), principal: Principal::local() }
+    }
+
+    pub(crate) fn deployment(&self) -> Deployment {
+        stack_deployment(&self.view(), "shop", None).expect("a deployment")
+    }
+
+    pub(crate) fn images(&self) -> String {
+        let specs = self.state.services().map(|service| &service.current.spec);
+        Vec::from_iter(BTreeSet::from_iter(specs.map(|spec| format!("{}={}", spec.name, image_of(&spec.task_template))))).join(" ")
+    }
+
+    /// Returns the image of each running task.
+    pub(crate) fn running(&self, name: &str) -> Vec<&str> {
+        let tasks = self.state.tasks().filter(|task| task.status.state == TaskState::Running);
+        tasks
+            .filter_map(|task| self.state.spec(task.spec))
+            .filter(|spec| spec.service_name == name)
+            .map(|spec| image_of(&spec.template))
+            .collect()
+    }
+}
+
+impl StackWriter for World {
+    type Error = Infallible;
+
+    fn state(&self) -> &State {
+        &self.state
+    }
+
+    fn add(&mut self, _: Vec<Guard>, changes: Vec<Change>) -> Result<(), Infallible> {
+        self.apply(Actor::Operator, changes);
+        Ok(())
+    }
+
+    fn put_services(&mut self, services: &[RevisionService], _: Option<&PayloadVersions>) -> Result<(), Infallible> {
+        services.iter().for_each(|service| self.put(ServiceSpec::clone(&service.spec), "ann"));
+        Ok(())
+    }
+
+    fn remove_service(&mut self, service: &Arc<Service>) -> Result<(), Infallible> {
+        self.add(Vec::new(), remove_service(service))
+    }
+
+    fn make_payload_current(&mut self, _: PayloadId, _: u64) -> Result<(), Infallible> {
+        unreachable!("these stacks have no secrets")
+    }
+}

@@ -1,0 +1,162 @@
+//! Accepts the deployments, rollbacks and removals of stacks. The batch that accepts a deployment also holds its first steps.
+
+use super::{
+    history::parse_number,
+    plan::{check_base, describe_base, dry_run, require_stack},
+    staging::Staging,
+};
+use crate::api::{
+    ApiError, Context, audit,
+    commit::{WritePlan, commit, linearizable_state},
+    request::ApiRequest,
+    stack_policy,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
+use std::collections::BTreeMap;
+use swarm_access::View;
+use swarm_deploy::{
+    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, delete_stack, deploy_order, describe_removal,
+    describe_service, diff_payloads, plan_rollback, start_deployment,
+};
+use swarm_state::{DeploymentAuthor, Object, StackRevision};
+use swarm_types::{
+    PayloadId,
+    deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan},
+};
+use tokio::sync::MutexGuard;
+
+/// The locks only save attempts: the guards of a batch decide.
+pub(super) async fn lock_stack_writes(context: &Context) -> [MutexGuard<'_, ()>; 3] {
+    [context.stacks_lock.lock().await, context.networks_lock.lock().await, context.ports_lock.lock().await]
+}
+
+/// A deployment whose dry run has passed.
+struct AdmittedDeployment {
+    plan: StackPlan,
+    revision: StackRevision,
+    options: DeploymentOptions,
+}
+
+/// `POST /swarm/stacks/{id}/deploy`
+pub(in crate::api) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult {
+    let body: DeployRequest = request.json()?;
+    let name = &request.target;
+    let services = &body.stack.services;
+    let plan_write = |view: &View| {
+        let run = dry_run(context, view, name, &body).accept()?;
+        let dependencies: BTreeMap<_, _> = services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
+        let mut revision = capture_revision(&run.outcome, name, &mut rand::random::<[u8; 16]>);
+        revision.services.retain(|service| !body.prune || dependencies.contains_key(&service.spec.name));
+        for service in &mut revision.services {
+            service.depends_on = dependencies.get(&service.spec.name).map(|list| list.to_vec()).unwrap_or_default();
+        }
+        revision.payload_versions.extend(run.versions);
+        revision.source.clone_from(&body.source);
+        let order = deploy_order(services).map_err(|error| ApiError::invalid_stack(error.to_string()))?;
+        let services = order.into_iter().map(|index| services[index].spec.name.clone()).collect();
+        let options =
+            DeploymentOptions { services, rollback: body.rollback, timeout_seconds: body.timeout_seconds, ..authored_by(view, request) };
+        AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)
+    };
+    let _locks = lock_stack_writes(context).await;
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+/// `POST /swarm/stacks/{id}/rollback`
+pub(in crate::api) async fn roll_back(context: &Context, request: &ApiRequest) -> ApiResult {
+    if request.query.strict_flag("dry-run")? {
+        let view = request.authorize(linearizable_state(&context.store).await?)?;
+        return json(StatusCode::OK, &admit_rollback(context, &view, request)?.plan);
+    }
+    let name = &request.target;
+    let plan_write = |view: &View| admit_rollback(context, view, request)?.start(Staging::new(context, view, name), name);
+    let _locks = lock_stack_writes(context).await;
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiResult<AdmittedDeployment> {
+    let name = &request.target;
+    let state = &view.state;
+    require_stack(view, name)?;
+    check_base(state, name, Some(request.query.get("base")).filter(|base| !base.is_empty()))?;
+    let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
+    let mut staging = Staging::new(context, view, name);
+    StackWriter::put_services(&mut staging, &restored.services, None)?;
+    let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
+    let mut changes = diff_payloads(state, &revision, &restored);
+    for id in changes.iter().filter_map(|change| PayloadId::parse(&change.id).ok()) {
+        let version = restored.payload_versions[id.as_str()];
+        staging.make_payload_current(id, version)?;
+        revision.payload_versions.insert(id.to_string(), version);
+    }
+    revision.services.retain_mut(|service| {
+        let staged = staging.state().service_named(&service.spec.name).expect("the revision was captured from this state");
+        let old = restored.service(&service.spec.name);
+        let is_kept = old.is_some() || staged.job.is_some();
+        service.depends_on = old.map(|old| old.depends_on.clone()).unwrap_or_default();
+        changes.extend(if is_kept {
+            old.and_then(|_| describe_service(state, staging.view(), staged))
+        } else {
+            Some(describe_removal(state, staged))
+        });
+        is_kept
+    });
+    revision.source = restored.source;
+    stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
+    let services = restored.services.iter().map(|service| service.spec.name.clone()).collect();
+    let options = DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };
+    Ok(AdmittedDeployment { plan: StackPlan { base: describe_base(state, name), changes, ..StackPlan::default() }, revision, options })
+}
+
+fn authored_by(view: &View, request: &ApiRequest) -> DeploymentOptions {
+    DeploymentOptions {
+        author: DeploymentAuthor { subject: request.subject.to_header(), caller: request.caller.name().to_owned() },
+        created_by: audit::author_name(&view.state, request.subject, &request.caller),
+        ..DeploymentOptions::default()
+    }
+}
+
+impl AdmittedDeployment {
+    fn start(self, mut staging: Staging<'_>, name: &str) -> ApiResult<WritePlan<DeployStarted>> {
+        let now = crate::now();
+        let restores = self.options.restores.map(|number| format!(", to revision {number}")).unwrap_or_default();
+        let (number, changes) = start_deployment(staging.state(), name, self.revision, self.options, now, &mut rand::random::<[u8; 16]>);
+        staging.add(Vec::new(), changes)?;
+        advance_deployment(&mut staging, name, LeaderTime { now, leader_since: now })?;
+        let started = DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };
+        Ok(WritePlan { detail: format!("deployment {number}{restores}"), ..staging.finish(started) })
+    }
+}
+
+/// `POST /swarm/stacks/{id}/remove`
+pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    let name = &request.target;
+    let plan_write = |view: &View| {
+        require_stack(view, name)?;
+        let state = &view.state;
+        let mut removals: Vec<_> = state.stack_objects(name).filter_map(|object| Some((describe_removed(&object)?, object))).collect();
+        let order = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network];
+        removals.sort_by_cached_key(|(change, _)| (order.iter().position(|kind| *kind == change.kind), change.name.clone()));
+        let mut staging = Staging::new(context, view, name);
+        removals.iter().try_for_each(|(_, object)| staging.remove(object))?;
+        staging.add(Vec::new(), state.stacks().named(name).map(|stack| delete_stack(state, stack)).unwrap_or_default())?;
+        let changes: Vec<_> = removals.into_iter().map(|(change, _)| change).collect();
+        Ok(WritePlan { detail: format!("objects: {}", changes.len()), ..staging.finish(changes) })
+    };
+    let _locks = lock_stack_writes(context).await;
+    // An empty plan is not proposed, so it must not come from a stale state.
+    linearizable_state(&context.store).await?;
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+fn describe_removed(object: &Object) -> Option<ObjectChange> {
+    let (kind, name, id) = match object {
+        Object::Service(service) => (ObjectKind::Service, &service.current.spec.name, service.id.to_string()),
+        Object::Secret(secret) => (ObjectKind::Secret, &secret.spec.name, secret.id.to_string()),
+        Object::Config(config) => (ObjectKind::Config, &config.spec.name, config.id.to_string()),
+        Object::Network(network) if !network.is_removed() => (ObjectKind::Network, &network.spec.name, network.id.to_string()),
+        _ => return None,
+    };
+    Some(ObjectChange { kind, name: name.clone(), id, action: ObjectAction::Remove, ..ObjectChange::default() })
+}

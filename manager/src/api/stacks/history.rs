@@ -1,0 +1,44 @@
+//! Serves the progress, the history and the source of a stack. The stack of another user and a missing one get the same response.
+
+use crate::api::{
+    ApiError, Context,
+    request::ApiRequest,
+    resolve::ResolveError,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
+use swarm_access::View;
+use swarm_deploy::{diff_revisions, stack_deployment, stack_history, stack_source};
+use swarm_summary::stacks::find_stack;
+
+pub(in crate::api) fn deployment(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let deployment = stack_deployment(view, &request.target, parse_number(request, "number")?);
+    json(StatusCode::OK, &deployment.ok_or_else(|| not_found("deployment of stack", request))?)
+}
+
+/// A stack that only Docker's endpoints have deployed has an empty history.
+pub(in crate::api) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let revisions = stack_history(view, &request.target);
+    if revisions.is_empty() {
+        find_stack(view, &request.target)?;
+    }
+    json(StatusCode::OK, &revisions)
+}
+
+pub(in crate::api) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    json(StatusCode::OK, &diff_revisions(view, &request.target, parse_number(request, "from")?, parse_number(request, "to")?)?)
+}
+
+pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    json(StatusCode::OK, stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?)
+}
+
+pub(super) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
+    let text = Some(request.query.get(name)).filter(|text| !text.is_empty());
+    text.map(|text| text.parse().map_err(|_| ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))))
+        .transpose()
+}
+
+fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
+    ResolveError::NotFound { kind, input: request.target.clone() }.into()
+}

@@ -1,0 +1,172 @@
+//! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without replicas or with a task from the test.
+
+use super::*;
+use crate::api::stacks::deployer::advance_stack;
+use swarm_deploy::LeaderTime;
+use swarm_types::deploy::Outcome;
+
+const DEPLOY: &str = "/swarm/stacks/shop/deploy";
+const ROLLBACK: &str = "/swarm/stacks/shop/rollback";
+
+/// Returns a service without replicas that uses the secret `shop_key`.
+fn idle(name: &str, image: &str) -> Value {
+    let secrets = json!([{"SecretName": "shop_key", "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 292}}]);
+    let container = json!({"Image": image, "Secrets": secrets, "Env": [format!("KEY=private-{image}")]});
+    json!({"Spec": with(with(service(name), REPLICAS, json!(0)), CONTAINER, container)})
+}
+
+fn job(name: &str, image: &str) -> Value {
+    with(idle(name, image), "/Spec/Mode", json!({"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 0}}))
+}
+
+fn file(secret: &str, services: &[Value]) -> Value {
+    json!({"Stack": {"Services": services, "Secrets": [with(named("shop_key"), "/Data", json!(secret))]}, "Prune": true})
+}
+
+/// `shop_web` waits for a task of `shop_db`.
+fn ordered_file(secret: &str) -> Value {
+    let web = with(idle("shop_web", "web:2"), "/DependsOn", json!([{"Service": "shop_db", "Condition": "service_healthy"}]));
+    file(secret, &[with(idle("shop_db", "db:2"), "/Spec/Mode/Replicated/Replicas", json!(1)), web])
+}
+
+/// Takes all steps that are due, and returns the deployment.
+async fn settle(world: &World) -> Value {
+    let mut applied = 0;
+    while std::mem::replace(&mut applied, world.store.state().applied()) != applied {
+        advance_stack(&world.context, "shop", LeaderTime { now: crate::now(), leader_since: crate::now() }).await.unwrap();
+    }
+    world.get("/swarm/stacks/shop/deployment").await.1
+}
+
+async fn succeed(world: &World, client: &Client, path: &str, body: &Value) {
+    allowed(client.post(path, body).await);
+    let deployment = settle(world).await;
+    assert_eq!(deployment["Outcome"], "succeeded", "{deployment}");
+}
+
+/// Lists the image and the version of the secret for each service, and then the current version.
+fn live(world: &World) -> String {
+    let state = world.store.state();
+    let describe = |service: &Arc<Service>| {
+        let image = &service.current.spec.task_template.container_spec.as_ref().unwrap().image;
+        format!("{image}/{}", service.current.payload_versions.values().next().unwrap_or(&1))
+    };
+    let mut parts: Vec<_> = state.services().map(describe).collect();
+    parts.sort();
+    parts.extend(state.secrets().map(|secret| format!("key/{}", state.current_payload_version(secret.id.into()))));
+    parts.join(" ")
+}
+
+#[tokio::test]
+async fn a_rollback_restores_services_and_secrets_but_neither_counts_nor_jobs() {
+    let (world, deployer) = shop().await;
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1"), idle("shop_old", "old:1"), job("shop_job", "job:1")]))
+        .await;
+    for _ in 0..2 {
+        succeed(
+            &world,
+            &deployer,
+            DEPLOY,
+            &file("BBBB", &[idle("shop_web", "web:2"), idle("shop_new", "new:2"), job("shop_job", "job:2")]),
+        )
+        .await;
+    }
+    allowed(deployer.scale("shop_web", 1).await);
+    let plan = allowed(deployer.post(&format!("{ROLLBACK}?dry-run=1"), &Value::Null).await);
+    assert_eq!(field(&plan["Changes"], "/Name"), ["shop_key", "shop_new", "shop_old", "shop_web"]);
+    assert_eq!(deployer.post(&format!("{ROLLBACK}?base=stale"), &Value::Null).await.0, StatusCode::CONFLICT);
+    assert_eq!(deployer.post(&format!("{ROLLBACK}?to=7"), &Value::Null).await.0, StatusCode::NOT_FOUND);
+    assert_eq!(live(&world), "job:2/2 new:2/2 web:2/2 key/2");
+
+    allowed(deployer.post(&format!("{ROLLBACK}?base={}", plan["Base"].as_str().unwrap()), &Value::Null).await);
+    assert_eq!(settle(&world).await["Services"][1]["Desired"], 1);
+    world.task(1, stored(&world, "shop_web").id, 1, Some(2)).await;
+    assert_eq!(settle(&world).await["Outcome"], "succeeded");
+    assert_eq!(live(&world), "job:2/2 old:1/1 web:1/1 key/1");
+    assert_eq!(stored(&world, "shop_job").job.unwrap().job_iteration.index, 1);
+    let history = allowed(deployer.get("/swarm/stacks/shop/history").await);
+    assert_eq!(field(&history, "/Description"), ["rollback to 1", "changed job, new, web and 1 more", "created"]);
+    assert_eq!(field(&history, "/CreatedBy"), ["shop-deployer"; 3]);
+}
+
+#[tokio::test]
+async fn a_rollback_passes_admission_and_a_diff_hides_what_the_viewer_may_not_read() {
+    let (world, deployer) = shop().await;
+    let privileged = json!({"Spec": with_bind(idle("shop_web", "web:1")["Spec"].take())});
+    for service in [privileged, idle("shop_web", "web:2")] {
+        succeed(&world, &Client::admin(&world), DEPLOY, &file("AAAA", &[service])).await;
+    }
+    denied(deployer.post(ROLLBACK, &Value::Null).await, "/srv/shop");
+    let viewer = Client::user(&world, UserRole::Viewer, Some("shop")).await;
+    let diff = allowed(viewer.get("/swarm/stacks/shop/diff").await).to_string();
+    assert!(diff.contains("web:2") && !diff.contains("private"), "{diff}");
+    assert_eq!(field(&allowed(viewer.get("/swarm/stacks/shop/history").await), "/CreatedBy"), ["a local process"; 2]);
+}
+
+#[tokio::test]
+async fn each_step_runs_with_the_rights_of_the_author() {
+    for (keeps_rights, outcome, expected) in [(true, "succeeded", "db:2/2 web:2/2 key/2"), (false, "failed", "db:2/2 web:1/1 key/1")] {
+        let (world, deployer) = shop().await;
+        succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
+        allowed(deployer.post(DEPLOY, &ordered_file("BBBB")).await);
+        assert_eq!(live(&world), "db:2/2 web:1/1 key/1");
+        if !keeps_rights {
+            allowed(world.delete("/swarm/users/shop-deployer").await);
+        }
+        world.task(1, stored(&world, "shop_db").id, 1, Some(2)).await;
+        assert_eq!(settle(&world).await["Outcome"], outcome);
+        assert_eq!(live(&world), expected);
+        let state = world.store.state();
+        let mut records = state.access().audit_log().after(0).into_iter().filter(|record| record.action == "service.update");
+        assert_eq!(records.any(|record| record.user == "shop-deployer" && record.detail == "image web:2"), keeps_rights);
+    }
+}
+
+#[tokio::test]
+async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
+    let (world, deployer) = shop().await;
+    let with_canary = |image| {
+        let web = with(idle("shop_web", image), "/Spec/Labels/swarm.canary", json!("1"));
+        file("AAAA", &[with(web, "/Spec/Mode/Replicated/Replicas", json!(1))])
+    };
+    allowed(deployer.post(DEPLOY, &with_canary("web:1")).await);
+    world.task(1, stored(&world, "shop_web").id, 1, Some(2)).await;
+    settle(&world).await;
+    allowed(deployer.post(DEPLOY, &with_canary("web:2")).await);
+    settle(&world).await;
+    let later = LeaderTime { now: crate::now().after(std::time::Duration::from_secs(3600)), leader_since: crate::now() };
+    advance_stack(&world.context, "shop", later).await.unwrap();
+    assert_eq!(settle(&world).await["Services"][0]["Phase"], "canary");
+    succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
+    assert_eq!(live(&world), "web:1/1 key/1");
+}
+
+#[tokio::test]
+async fn a_removal_is_one_write_and_ends_the_deployment() {
+    let (world, deployer) = shop().await;
+    allowed(deployer.post(DEPLOY, &ordered_file("AAAA")).await);
+    let applied = world.store.state().applied();
+    let removed = allowed(deployer.post("/swarm/stacks/shop/remove", &Value::Null).await);
+    assert_eq!(field(&removed, "/Name"), ["shop_db", "shop_key", "shop_net"]);
+    assert_eq!(allowed(deployer.post("/swarm/stacks/shop/remove", &Value::Null).await), json!([]));
+    assert_eq!(message(&settle(&world).await), "deployment of stack shop not found");
+    let state = world.store.state();
+    assert_eq!((state.applied(), state.stacks().revisions().count()), (applied + 1, 0));
+    assert!(state.access().policy("shop").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_finishes_a_deployment_and_deletes_a_stack_without_services() {
+    let (world, deployer) = shop().await;
+    tokio::spawn(crate::api::run_deployer(world.context.clone()));
+    let reaches = async |outcome| {
+        let mut states = world.store.watch_state();
+        let reached = states.wait_for(|state| state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome);
+        tokio::time::timeout(std::time::Duration::from_secs(60), reached).await.unwrap().unwrap();
+    };
+    allowed(deployer.post(DEPLOY, &with(file("AAAA", &[idle("shop_web", "web:1")]), "/Source/Text", json!("services:"))).await);
+    reaches(Some(Outcome::Succeeded)).await;
+    assert_eq!(allowed(deployer.get("/swarm/stacks/shop/source").await)["Text"], "services:");
+    allowed(world.delete("/services/shop_web").await);
+    reaches(None).await;
+}
