@@ -8,8 +8,9 @@ use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Used if the terminal width is unknown.
+/// Used if the size of the terminal is unknown.
 const WIDTH: usize = 80;
+const HEIGHT: usize = 24;
 
 /// Prints `text`. Escapes control characters on a terminal, because some names and errors come from other hosts.
 pub(crate) fn print(text: &str) -> CliResult {
@@ -98,8 +99,20 @@ async fn stdout_closed() {
 
 /// Returns the width of standard output, or `None` if it is not a terminal.
 pub(crate) fn terminal_width() -> Option<usize> {
+    terminal_size().map(|size| size.columns)
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TerminalSize {
+    pub(crate) rows: usize,
+    pub(crate) columns: usize,
+}
+
+/// Returns the size of standard output, or `None` if it is not a terminal.
+pub(crate) fn terminal_size() -> Option<TerminalSize> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout()).ok()?;
-    Some(if size.ws_col == 0 { WIDTH } else { usize::from(size.ws_col) })
+    let known_or = |cells: u16, default| if cells == 0 { default } else { usize::from(cells) };
+    Some(TerminalSize { rows: known_or(size.ws_row, HEIGHT), columns: known_or(size.ws_col, WIDTH) })
 }
 
 pub(crate) fn help_width() -> usize {

@@ -1,5 +1,7 @@
 //! `stack check`: lists what a deployer may not deploy, and the command that grants it.
 
+use super::endpoint;
+use super::images::CONCURRENT_QUERIES_MAX;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
@@ -12,10 +14,8 @@ use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Vio
 use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
-const CONCURRENT_QUERIES_MAX: usize = 8;
-
 pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
-    let mut violations: Vec<Violation> = cli.api.post(&check_path(name), &to_request(stack)).await?;
+    let mut violations: Vec<Violation> = endpoint::post(name, "check", &to_request(stack), cli).await?;
     let status: Option<StackStatus> = cli.api.find(&stack_path(name)).await?;
     let grants = status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
     // The manager would refuse to ask a registry without a grant.
@@ -31,21 +31,6 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     }
     print_line(&format_violations(violations, name))?;
     Err(CliError::silent(1))
-}
-
-/// Reports all refusals of admission before a deploy changes anything.
-pub(super) async fn require_admission(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
-    match cli.api.client().post(&check_path(name)).unversioned().json(&to_request(stack)).fetch::<Vec<Violation>>().await {
-        Ok(violations) if violations.is_empty() => Ok(()),
-        Ok(violations) => Err(format!("{}\n\nNothing was deployed.", format_violations(violations, name)).into()),
-        // The first write to a foreign stack is refused with the command that gives the right.
-        Err(error) if error.is_not_found() => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn check_path(name: &str) -> String {
-    format!("{}/check", stack_path(name))
 }
 
 fn to_request(stack: &Stack) -> StackCheck {

@@ -6,6 +6,7 @@ use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use swarm_compose::{LoadOptions, Project, Source, Stack, decode_text, load};
+use swarm_types::deploy::StackSource;
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -23,23 +24,34 @@ pub(super) struct FileFlags {
 impl FileFlags {
     /// Loads and merges the files. Later files override earlier ones.
     pub(super) fn load(&self, interpolate: bool) -> CliResult<Project> {
+        self.merge(&self.read_sources()?, interpolate)
+    }
+
+    /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the warnings of the files.
+    pub(super) fn load_stack(&self, name: &str) -> CliResult<(Stack, Option<StackSource>)> {
+        let sources = self.read_sources()?;
+        let project = self.merge(&sources, true)?;
+        let stack = project.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
+        stack.warnings.iter().for_each(|warning| warn(warning));
+        let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !project.has_inline_secret());
+        Ok((stack, single.map(|[Source { text, .. }]| StackSource { text })))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.compose_file.is_empty() && self.profile.is_empty()
+    }
+
+    fn read_sources(&self) -> CliResult<Vec<Source>> {
         if self.compose_file.iter().all(|file| file.is_empty()) {
             return Err("specify a Compose file (with --compose-file)".into());
         }
-        let mut sources = Vec::with_capacity(self.compose_file.len());
-        for (at, file) in self.compose_file.iter().enumerate() {
-            sources.push(source(file, at == 0)?);
-        }
-        let profiles = self.profiles();
-        let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
-        load(&sources, &load_options).map_err(|error| CliError::new(error.to_string()))
+        self.compose_file.iter().enumerate().map(|(at, file)| source(file, at == 0)).collect()
     }
 
-    /// Returns the objects of the stack, and prints the warnings of the files.
-    pub(super) fn load_stack(&self, name: &str) -> CliResult<Stack> {
-        let stack = self.load(true)?.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
-        stack.warnings.iter().for_each(|warning| warn(warning));
-        Ok(stack)
+    fn merge(&self, sources: &[Source], interpolate: bool) -> CliResult<Project> {
+        let profiles = self.profiles();
+        let load_options = LoadOptions { interpolate, ..load_options(&profiles) };
+        load(sources, &load_options).map_err(|error| CliError::new(error.to_string()))
     }
 
     fn profiles(&self) -> Vec<String> {

@@ -2,12 +2,19 @@
 
 mod check;
 mod deploy;
+mod endpoint;
 mod files;
 mod grant;
+mod images;
 mod ls;
+mod plan;
 mod pretty;
+mod progress;
 mod quota;
+mod request;
 mod rm;
+mod saved_plan;
+mod wait;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
@@ -16,13 +23,18 @@ use crate::output::{print, print_line, warn};
 use crate::query::{Filters, stack_path};
 use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::task_table::{TaskFlags, print_tasks};
+use crate::revisions::{self, DiffArgs, HistoryArgs};
 use crate::service;
+use deploy::{DeployArgs, RollbackArgs};
 use files::FileFlags;
 use grant::GrantArgs;
+use plan::PlanArgs;
 use quota::QuotaArgs;
 use swarm_compose::{LoadOptions, NAMESPACE_LABEL};
 use swarm_types::{Task, access::StackPolicyUpdate};
 
+const PLAN_EXAMPLES: &str = "swarm stack plan -c shop.yml --out shop.plan shop
+swarm stack deploy --plan shop.plan shop";
 const GRANT_EXAMPLES: &str = "swarm stack grant shop --network edge --host shop.example.com
 swarm stack grant shop --bind /srv/shop:ro --port 8080-8089";
 const QUOTA_EXAMPLES: &str = "swarm stack quota shop --replicas 20 --memory 8G --default-memory 256M
@@ -36,6 +48,18 @@ pub(crate) enum StackCommand {
     /// Deploy a new stack or update an existing stack
     #[command(override_usage = "[OPTIONS] STACK", alias = "up")]
     Deploy(DeployArgs),
+    /// Show what a deployment would change, and exit with 2 if there are changes
+    #[command(override_usage = "[OPTIONS] STACK", after_help = PLAN_EXAMPLES)]
+    Plan(PlanArgs),
+    /// List the revisions of a stack
+    #[command(override_usage = "[OPTIONS] STACK")]
+    History(HistoryArgs),
+    /// Compare two revisions of a stack, by default the last two
+    #[command(override_usage = "STACK [FROM [TO]]")]
+    Diff(DiffArgs),
+    /// Return a stack to an earlier revision
+    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack rollback --to 3 shop")]
+    Rollback(RollbackArgs),
     /// List stacks
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(LsArgs),
@@ -96,29 +120,6 @@ pub(crate) struct ConfigArgs {
 }
 
 #[derive(clap::Args, Debug)]
-pub(crate) struct DeployArgs {
-    #[command(flatten)]
-    files: FileFlags,
-    /// Exit immediately instead of waiting for the stack services to converge (default true)
-    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
-    detach: Option<bool>,
-    /// Prune services that are no longer referenced
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
-    prune: Option<bool>,
-    /// Suppress progress output
-    #[arg(short = 'q', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
-    quiet: Option<bool>,
-    /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never") (default "always")
-    #[arg(long, value_name = "string", default_value = "always", value_parser = deploy::resolve_mode)]
-    resolve_image: deploy::ResolveImage,
-    /// Send registry authentication details to Swarm agents
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
-    with_registry_auth: Option<bool>,
-    #[arg(hide = true)]
-    stacks: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
 pub(crate) struct LsArgs {
     /// Also show the stacks that have grants or a quota, but no service
     #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
@@ -166,16 +167,17 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             project.ignored_option_warnings(&load_options).map_err(to_cli_error)?.iter().for_each(|warning| warn(warning));
             print(&text)
         }
-        StackCommand::Deploy(args) => {
-            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
-            deploy::deploy(&args, stack, cli).await
-        }
+        StackCommand::Deploy(args) => deploy::deploy(&args, one_stack(&args.stacks, invocation)?, cli).await,
+        StackCommand::Plan(args) => plan::plan(&args, one_stack(&args.stacks, invocation)?, cli).await,
+        StackCommand::History(args) => revisions::history("stack", &args, invocation, cli).await,
+        StackCommand::Diff(args) => revisions::diff("stack", &args, invocation, cli).await,
+        StackCommand::Rollback(args) => deploy::roll_back(&args, one_stack(&args.stacks, invocation)?, cli).await,
         StackCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
             ls::ls(args.format.as_deref(), args.all.unwrap_or_default(), cli).await
         }
         StackCommand::Ps(args) => {
-            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            let stack = one_stack(&args.stacks, invocation)?;
             ps(&args.tasks, stack, cli).await
         }
         StackCommand::Rm(args) => {
@@ -184,12 +186,12 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             rm::rm(&args.stacks, args.detach.unwrap_or(true), cli).await
         }
         StackCommand::Services(args) => {
-            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
+            let stack = one_stack(&args.stacks, invocation)?;
             services(&args.list, stack, cli).await
         }
         StackCommand::Check(args) => {
-            let stack = check_name(invocation.one_arg(&args.stacks)?)?;
-            check::check(&args.files.load_stack(stack)?, stack, cli).await
+            let stack = one_stack(&args.stacks, invocation)?;
+            check::check(&args.files.load_stack(stack)?.0, stack, cli).await
         }
         StackCommand::Grant(args) => {
             update_policy(&args.stacks, StackPolicyUpdate { grant: args.flags.0, ..Default::default() }, invocation, cli).await
@@ -210,12 +212,16 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
 }
 
 async fn update_policy(args: &[String], update: StackPolicyUpdate, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let stack = check_name(invocation.one_arg(args)?)?;
+    let stack = one_stack(args, invocation)?;
     if !invocation.has_flags {
         return Err(invocation.flag_error(&format!("specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values")));
     }
     cli.api.post_and_warn(&format!("{}/update", stack_path(stack)), &update).await?;
     print_line(stack)
+}
+
+fn one_stack<'a>(args: &'a [String], invocation: &Invocation) -> CliResult<&'a str> {
+    check_name(invocation.one_arg(args)?)
 }
 
 /// Rejects a name that consists only of quotes and whitespace.

@@ -1,57 +1,41 @@
-//! Tests the `stack` commands against a stateful fake daemon.
+//! Tests the `stack` commands against a fake daemon.
 
 use crate::support::{CliOutput, FakeDaemon, Request};
 use serde_json::{Value, json};
-use std::sync::Mutex;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-const FILE: &str = "
-services:
-  web: {image: web:1, configs: [text], networks: [front]}
-  db: {image: db:1, build: .}
-networks:
-  front: {}
-configs:
-  text: {content: hello}
-";
+const FILE: &str = "services: {web: {image: web:1, depends_on: [db]}, worker: {image: web:1}, db: {image: db:1}}";
 
-/// Returns a daemon that stores created objects. Services with the image `broken:1` never converge.
 fn daemon() -> FakeDaemon {
-    let objects: Mutex<Vec<(String, Value)>> = Mutex::default();
+    daemon_with_outcome("succeeded")
+}
+
+/// The second poll of a deployment meets an election, and the third gets `outcome`.
+fn daemon_with_outcome(outcome: &'static str) -> FakeDaemon {
+    let polls = AtomicU32::new(0);
     FakeDaemon::new(move |request: &Request| {
-        let mut objects = objects.lock().ok()?;
-        let (method, path) = request.route.split_once(' ')?;
-        let kind = path.split('/').nth(1)?.to_owned();
-        match method {
-            "POST" if path.ends_with("/create") => {
-                let spec = request.body.clone();
-                let id = format!("{}{}", &kind[..1], objects.len()).repeat(13)[..25].to_owned();
-                let name = spec["Name"].clone();
-                let is_broken = spec["TaskTemplate"]["ContainerSpec"]["Image"] == "broken:1";
-                let update = json!({"State": if is_broken { "paused" } else { "completed" }, "Message": "it broke"});
-                let object = json!({"UpdateStatus": update, "ID": id, "Id": id, "Name": name, "Scope": "swarm", "Version": {"Index": 7}, "Spec": spec,
-                    "CreatedAt": "2024-01-01T00:00:00Z", "UpdatedAt": "2024-01-01T00:00:00Z"});
-                objects.push((kind, object));
-                Some((201, json!({"ID": id, "Id": id, "Warning": ""}).to_string()))
-            }
-            "POST" => Some((200, "{}".into())),
-            "DELETE" => {
-                let id = path.rsplit('/').next()?;
-                objects.retain(|(_, object)| object["ID"] != id);
-                Some((204, String::new()))
-            }
-            "GET" if path == "/info" => Some((200, json!({"Swarm": {"LocalNodeState": "active", "ControlAvailable": true}}).to_string())),
-            "GET" if path.matches('/').count() == 1 => {
-                let all: Vec<&Value> = objects.iter().filter(|(of, _)| *of == kind).map(|(_, object)| object).collect();
-                Some((200, json!(all).to_string()))
-            }
-            "GET" => {
-                let name = path.rsplit('/').next()?;
-                let found = objects.iter().find(|(of, object)| *of == kind && (object["ID"] == name || object["Spec"]["Name"] == name));
-                found.map(|(_, object)| (200, object.to_string()))
-            }
-            _ => None,
-        }
+        let changes = |action| json!([{"Kind": "service", "Name": "s_web", "Action": action}]);
+        let response = match request.route.replace("/swarm/stacks/", "").as_str() {
+            "POST s/plan" => json!({"Base": "7", "Changes": changes("create")}),
+            "POST full/plan" => json!({"Changes": changes("create"), "Errors": ["over the quota"]}),
+            "POST s/deploy" => json!({"Number": 4, "Changes": changes("create")}),
+            "POST s/remove" => changes("remove"),
+            "GET s/deployment" if request.query == "number=4" => match polls.fetch_add(1, Ordering::SeqCst) {
+                0 => json!({"Services": [{"Name": "s_web", "Phase": "updating", "Desired": 1}]}),
+                1 => return Some((503, json!({"message": "no leader"}).to_string())),
+                _ => json!({"Revision": 3, "Outcome": outcome, "Message": "the reason"}),
+            },
+            "POST empty/remove" | "GET /services" | "GET /tasks" => json!([]),
+            route if route.starts_with("GET /distribution/") => json!({"Descriptor": {"digest": format!("sha256:{}", "a".repeat(64))}}),
+            _ => return None,
+        };
+        Some((200, response.to_string()))
     })
+}
+
+fn last_body(daemon: &FakeDaemon) -> Value {
+    daemon.writes().pop().expect("the CLI has sent a request").body
 }
 
 fn file(dir: &tempfile::TempDir, text: &str) -> String {
@@ -61,50 +45,76 @@ fn file(dir: &tempfile::TempDir, text: &str) -> String {
 }
 
 #[test]
-fn a_stack_is_created_in_order_updated_and_removed() {
+fn a_deployment_is_one_request_and_queries_each_image_once() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    let path = file(&dir, FILE);
-    let run = daemon.run(&format!("stack deploy --resolve-image never -c {path} s"));
-    assert_eq!(
-        run.out,
-        "Creating network s_default\nCreating network s_front\nCreating config s_text\nCreating service s_db\nCreating service s_web\n"
-    );
-    assert!(run.err.starts_with("Ignoring unsupported options: build\n"), "{}", run.err);
-    assert!(run.err.contains("Since --detach=false was not specified, tasks will be created in the background.\n"), "{}", run.err);
-    let web = daemon.writes().into_iter().find(|request| request.body["Name"] == "s_web").expect("the object was created").body;
-    let config = daemon.writes().into_iter().find(|request| request.body["Name"] == "s_text").expect("the object was created").body;
-    assert_eq!(config["Labels"], json!({"com.docker.stack.namespace": "s"}));
-    assert!(web["TaskTemplate"]["ContainerSpec"]["Configs"][0]["ConfigID"].as_str().is_some_and(|id| id.len() == 25), "{web}");
-    assert_eq!(web["TaskTemplate"]["Networks"], json!([{"Target": "s_front", "Aliases": ["web"]}]));
-
-    assert_eq!(daemon.run("stack ls"), CliOutput::ok("NAME      SERVICES\ns         2\n"));
-
-    let path = file(&dir, "services: {web: {image: web:2}}");
-    let run = daemon.run(&format!("stack deploy --detach=true --prune --resolve-image never -c {path} s"));
-    let lines: Vec<&str> = run.out.lines().collect();
-    assert_eq!(lines[0], "Removing service s_db");
-    assert!(lines[1].starts_with("Updating service s_web (id: "), "{lines:?}");
-    assert_eq!(lines.len(), 2, "{lines:?}");
-
-    let run = daemon.run("stack rm s");
-    assert_eq!(run.out, "Removing service s_web\nRemoving config s_text\nRemoving network s_default\nRemoving network s_front\n");
-    assert_eq!(daemon.run("stack rm s"), CliOutput { out: String::new(), err: "Nothing found in stack: s\n".into(), code: 0 });
-    assert_eq!(daemon.run("stack services s"), CliOutput { out: String::new(), err: "Nothing found in stack: s\n".into(), code: 0 });
-    assert_eq!(daemon.run("stack ps s"), CliOutput::failed(1, "nothing found in stack: s"));
+    let run = daemon.run(&format!("stack deploy -d --prune --rollback=stack --timeout 2m -c {} s", file(&dir, FILE)));
+    assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
+    assert_eq!(daemon.requests().len(), 3);
+    let body = last_body(&daemon);
+    assert_eq!(json!([body["Prune"], body["Rollback"], body["TimeoutSeconds"], body["Source"]["Text"]]), json!([true, "stack", 120, FILE]));
+    assert_eq!(body["Stack"].to_string().matches(":1@sha256:aaa").count(), 3);
 }
 
 #[test]
-fn deploy_waits_for_all_services_and_names_failed_ones() {
+fn the_wait_survives_an_election_and_ends_with_the_verdict() {
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let line = format!("stack deploy -c {} s", file(&dir, FILE));
+    let progress = "Creating service s_web\ns_web   updating      0/1\nwaiting for the managers: Error response from daemon: no leader\n";
+    assert_eq!(daemon().run(&line), CliOutput::ok(&format!("{progress}Stack s runs revision 3.\n")));
+    for (outcome, verdict) in [("failed", "failed"), ("rolled back", "was rolled back"), ("superseded", "was superseded")] {
+        let err = format!("the deployment of stack s {verdict}: the reason\n");
+        assert_eq!(daemon_with_outcome(outcome).run(&line), CliOutput { out: progress.into(), err, code: 1 });
+    }
+}
+
+#[test]
+fn a_saved_plan_has_pinned_images_and_no_secret() {
+    let daemon = daemon();
+    daemon.configure(r#"{"auths": {"registry.test": {"auth": "bWU6cDp3"}}}"#);
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let path = file(&dir, "services: {web: {image: registry.test/web}}\nsecrets: {key: {file: key}, home: {environment: HOME}}");
+    std::fs::write(dir.path().join("key"), "hush").expect("writing succeeds");
+    let plan = format!("{path}.plan");
+    assert_eq!(daemon.run(&format!("stack plan --with-registry-auth --out {plan} -c {path} s")).code, 2);
+    let mut planned = last_body(&daemon);
+    let saved = std::fs::read_to_string(&plan).expect("the plan exists");
+    for pointer in ["/Stack/Secrets/0/Data", "/Stack/Secrets/1/Data", "/RegistryAuth/s_web"] {
+        assert!(!saved.contains(planned.pointer(pointer).and_then(Value::as_str).expect("the request has it")), "{saved}");
+    }
+    assert!(saved.contains("web:latest@sha256:"), "{saved}");
+    assert_eq!(std::fs::metadata(&plan).expect("the plan exists").permissions().mode() & 0o777, 0o600);
+
+    for (rest, refusal) in [("other", "is a plan for stack s"), ("--prune s", "cannot be combined"), ("s", "add --with-registry-auth")] {
+        assert!(daemon.run(&format!("stack deploy --plan {plan} {rest}")).err.contains(refusal), "{rest}");
+    }
+    file(&dir, FILE);
+    assert_eq!(daemon.run(&format!("stack deploy -d --with-registry-auth --plan {plan} s")).code, 0);
+    planned["Base"] = json!("7");
+    assert_eq!(last_body(&daemon), planned);
+}
+
+#[test]
+fn a_plan_with_an_error_or_an_inline_secret_is_not_saved() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
-    let path = file(&dir, "services: {a: {image: 'broken:1'}, b: {image: x}, c: {image: 'broken:1'}}");
-    let run = daemon.run(&format!("stack deploy --detach=false --resolve-image never -c {path} s"));
-    // The network is created first and takes id 0.
-    let id = |number: u32| format!("s{number}").repeat(13)[..25].to_owned();
-    assert_eq!(run.err, format!("{}: service update paused: it broke\n{}: service update paused: it broke\n", id(1), id(3)));
-    assert_eq!(run.code, 1);
-    assert!(daemon.requests().iter().any(|request| request.route == format!("GET /services/{}", id(2))));
+    let path = file(&dir, "services: {web: {image: web}}\nsecrets: {key: {content: hush}}");
+    for (stack, error) in [("full", "over the quota"), ("s", "cannot hold the content of secret s_key")] {
+        let run = daemon.run(&format!("stack plan --out {path}.plan -c {path} {stack}"));
+        assert!(run.code == 1 && run.err.contains(error), "{run:?}");
+    }
+    assert!(!dir.path().join("stack.yml.plan").exists());
+    assert_eq!(last_body(&daemon)["Source"], Value::Null);
+}
+
+#[test]
+fn an_empty_stack_and_a_docker_engine_are_reported() {
+    let daemon = daemon();
+    let err = "Nothing found in stack: empty\n";
+    assert_eq!(daemon.run("stack rm empty s"), CliOutput { out: "Removing service s_web\n".into(), err: err.into(), code: 0 });
+    assert_eq!(daemon.run("stack services empty"), CliOutput { out: String::new(), err: err.into(), code: 0 });
+    assert_eq!(daemon.run("stack ps empty"), CliOutput::failed(1, "nothing found in stack: empty"));
+    assert!(FakeDaemon::new(|_| None).run("stack rm s").err.contains("the daemon is a Docker engine"));
 }
 
 #[test]
@@ -116,12 +126,6 @@ fn invalid_input_fails_before_any_write() {
     assert_eq!(run.err, "open none.yml: no such file or directory\n");
     let path = file(&dir, FILE);
     assert_eq!(daemon.run(&format!("stack deploy -c {path} ''")), CliOutput::failed(1, "invalid stack name: \"\""));
-    let path = file(&dir, "services: {a: {image: x, networks: [n]}}\nnetworks: {n: {external: true, name: other}}");
-    let run = daemon.run(&format!("stack deploy -d -c {path} s"));
-    assert_eq!(
-        run.err,
-        "network \"other\" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed\n"
-    );
     let path = file(&dir, "services: {a: {image: x, foo: 1}}");
     assert_eq!(daemon.run(&format!("stack deploy -c {path} s")), CliOutput::failed(1, "services.a Additional property foo is not allowed"));
     assert!(daemon.writes().is_empty());
@@ -140,8 +144,8 @@ fn stack_config_output_deploys_from_any_directory() {
     assert_eq!(run.err, "ignoring IP-address (127.0.0.1:80:81/tcp) service will listen on '0.0.0.0'\n");
     let elsewhere = tempfile::tempdir().expect("the temp directory is writable");
     let run = daemon.run(&format!("stack deploy --detach=true --resolve-image never -c {} s", file(&elsewhere, &run.out)));
-    assert_eq!(run, CliOutput::ok("Creating network s_default\nCreating service s_a\n"));
-    let container = &daemon.writes().pop().expect("the object was created").body["TaskTemplate"]["ContainerSpec"];
+    assert_eq!(run, CliOutput::ok("Creating service s_web\n"));
+    let container = &last_body(&daemon)["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"];
     assert_eq!(container["Args"], json!(["a", "$b"]));
     assert_eq!(container["Mounts"][0]["Source"], json!(dir.path().join("d")));
 }

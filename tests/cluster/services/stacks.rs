@@ -20,10 +20,11 @@ services:
     ports: ['9000:8080']
     secrets: [key]
     configs: [{source: text, target: /text}]
-    deploy: {replicas: 2}
+    deploy: {replicas: 2, update_config: {monitor: 1ms}}
   other:
     image: swarm-test/web:1
     depends_on: [web]
+    deploy: {update_config: {monitor: 1ms}}
 secrets: {key: {file: ./key.txt}}
 configs: {text: {file: ./text.txt}}
 ";
@@ -49,7 +50,7 @@ fn wait_for_published_port(cluster: &Cluster) -> Result<()> {
 
 fn deploy_creates_all_objects(cluster: &Cluster) -> Result<()> {
     let path = write_stack_files(cluster, FILE)?;
-    let run = cluster.swarm(1, &["stack", "deploy", "--detach=false", "--quiet", "--resolve-image", "never", "-c", &path, "shop"])?;
+    let run = cluster.swarm(1, &["stack", "deploy", "--quiet", "--resolve-image", "never", "-c", &path, "shop"])?;
     let lines = run.lines()?;
     let created = ["Creating network shop_default", "Creating secret shop_key", "Creating config shop_text"];
     ensure!(created.iter().all(|created| lines.iter().any(|line| line == created)), "{lines:?}");
@@ -84,11 +85,11 @@ fn a_removed_stack_can_be_redeployed_at_once(cluster: &Cluster) -> Result<()> {
 
 fn a_second_file_changes_and_prunes(cluster: &Cluster) -> Result<()> {
     let path = write_stack_files(cluster, "services: {web: {image: 'swarm-test/web:1', deploy: {replicas: 1}}}")?;
-    let deployed = cluster.swarm(1, &["stack", "deploy", "--prune", "--resolve-image", "never", "-c", &path, "shop"])?;
+    let deployed = cluster.swarm(1, &["stack", "deploy", "--detach", "--prune", "--resolve-image", "never", "-c", &path, "shop"])?;
     let lines = deployed.lines()?;
-    ensure!(lines.first().is_some_and(|line| line == "Removing service shop_other"), "{lines:?}");
+    ensure!(lines.last().is_some_and(|line| line == "Removing service shop_other"), "{lines:?}");
     cluster.wait_running("shop_web", 1, TIMEOUT)?;
-    expect_stdout(cluster.swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?, "shop_web 1/1")?;
+    cluster.until("the pruned stack", TIMEOUT, || expect_stdout(cluster.swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?, "shop_web 1/1"))?;
     let removed = cluster.docker(1, &["stack", "rm", "shop"])?;
     ensure!(removed.code() == Some(0), "{removed}");
     expect_stdout(cluster.swarm(1, &["network", "ls", "--quiet", "--filter", "label=com.docker.stack.namespace=shop"])?, "")
@@ -132,7 +133,7 @@ fn both_clients_deploy_the_same_tasks(cluster: &Cluster) -> Result<()> {
         ensure!(tasks.iter().filter(|task| task["Slot"] == 1).map(|task| &task["ID"]).eq([&first[0]["ID"]]), "{tasks:?}");
     }
     let path = write_stack_files(cluster, &format!("{UNTIDY_FILE}networks: {{default: {{attachable: true}}}}"))?;
-    let changed = cluster.swarm(1, &["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"])?;
+    let changed = cluster.swarm(1, &["stack", "deploy", "--detach", "--resolve-image", "never", "-c", &path, "turns"])?;
     ensure!(changed.stderr.contains("Ignoring the changed settings of network turns_default"), "{changed}");
     Ok(())
 }

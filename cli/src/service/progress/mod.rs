@@ -14,4 +14,4 @@ mod wait;
 
 pub(crate) use message::ProgressMessage;
 pub(crate) use screen::Screen;
-pub(crate) use wait::{POLL_INTERVAL, WaitGoal, wait, wait_for, wait_for_all};
+pub(crate) use wait::{POLL_INTERVAL, WaitGoal, fetch_failure_report, wait, wait_for, wait_for_all};

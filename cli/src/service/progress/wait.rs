@@ -155,7 +155,7 @@ impl<'a> ServiceWait<'a> {
             outcome = self.poll_tasks(&service, messages).await?;
         }
         if let Some(task) = self.failures.latest.as_ref().filter(|task| self.reported_task != Some(task.id)) {
-            self.failure_report = fetch_failure_report(&service, task, self.cli).await;
+            self.failure_report = fetch_failure_report(&service.spec.name, task, self.cli).await;
             self.reported_task = Some(task.id);
         }
         Ok(outcome)
@@ -201,7 +201,8 @@ impl<'a> ServiceWait<'a> {
     }
 }
 
-async fn fetch_failure_report(service: &Service, task: &Task, cli: &Cli) -> String {
+/// Returns the node, the cause and the last log lines of a failed task.
+pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) -> String {
     // The report omits the host name of a removed node.
     let node = async { cli.api.get::<Node>(&format!("/nodes/{}", task.node_id?)).await.ok() }.await;
     let log = if task.status.container_status.is_some() {
@@ -210,5 +211,5 @@ async fn fetch_failure_report(service: &Service, task: &Task, cli: &Cli) -> Stri
     } else {
         String::new()
     };
-    describe_failure(&service.spec.name, task, node.as_ref().map(|node| node.description.hostname.as_str()), &log)
+    describe_failure(service, task, node.as_ref().map(|node| node.description.hostname.as_str()), &log)
 }

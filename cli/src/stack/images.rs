@@ -1,0 +1,101 @@
+//! Pins the images of a stack, and collects their registry credentials.
+
+use super::with_stack_filter;
+use crate::cli::Cli;
+use crate::error::CliResult;
+use crate::output::warn;
+use crate::query::Filters;
+use crate::service::{credentials, pin};
+use futures_util::{StreamExt as _, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_compose::IMAGE_LABEL;
+use swarm_types::deploy::StackSpec;
+use swarm_types::{ContainerSpec, RegistryAuth, Service, ServiceSpec, TaskSpec};
+
+/// Registries limit the rate of their clients.
+pub(super) const CONCURRENT_QUERIES_MAX: usize = 8;
+
+/// When to query the registry for an image's digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResolveImage {
+    Always,
+    /// Only if the compose file names a different image than before.
+    Changed,
+    Never,
+}
+
+pub(super) fn resolve_mode(text: &str) -> Result<ResolveImage, String> {
+    match text {
+        "always" => Ok(ResolveImage::Always),
+        "changed" => Ok(ResolveImage::Changed),
+        "never" => Ok(ResolveImage::Never),
+        other => Err(format!("Invalid option {other} for flag --resolve-image")),
+    }
+}
+
+/// Registry credentials by the name of a service.
+#[derive(Default)]
+pub(super) struct Credentials(BTreeMap<String, RegistryAuth>);
+
+impl Credentials {
+    pub(super) fn read(stack: &StackSpec, cli: &Cli) -> CliResult<Self> {
+        let specs = stack.services.iter().map(|service| &service.spec);
+        let mut by_image = BTreeMap::new();
+        for image in specs.clone().map(image_of).collect::<BTreeSet<_>>() {
+            by_image.insert(image, credentials::for_image(image, cli)?);
+        }
+        Ok(Self(specs.filter_map(|spec| Some((spec.name.clone(), by_image[image_of(spec)].clone()?))).collect()))
+    }
+
+    pub(super) fn into_headers(self) -> BTreeMap<String, String> {
+        self.0.into_iter().map(|(service, auth)| (service, auth.header().to_owned())).collect()
+    }
+}
+
+/// Queries each distinct image once. Unless `mode` is `always`, a service with an unchanged image keeps its deployed digest.
+pub(super) async fn pin_all(
+    specs: impl Iterator<Item = &mut ServiceSpec>,
+    stack: &str,
+    mode: ResolveImage,
+    credentials: &Credentials,
+    cli: &Cli,
+) -> CliResult {
+    let deployed: Vec<Service> = match mode {
+        ResolveImage::Always => Vec::new(),
+        ResolveImage::Changed | ResolveImage::Never => {
+            cli.api.get(&with_stack_filter(Filters::default(), stack).url("/services", &[])).await?
+        }
+    };
+    let deployed: BTreeMap<_, _> = deployed.iter().map(|service| (&service.spec.name, &service.spec)).collect();
+    let mut by_image: BTreeMap<String, Vec<&mut ServiceSpec>> = BTreeMap::new();
+    for spec in specs {
+        match deployed.get(&spec.name).filter(|before| before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)) {
+            Some(before) => copy_image(&before.task_template, &mut spec.task_template),
+            None => by_image.entry(image_of(spec).to_owned()).or_default().push(spec),
+        }
+    }
+    let queries = stream::iter(by_image).map(async |(image, specs)| {
+        let mut pinned = TaskSpec { container_spec: Some(ContainerSpec { image, ..ContainerSpec::default() }), ..TaskSpec::default() };
+        let warning = pin::pin(&mut pinned, mode != ResolveImage::Never, credentials.0.get(&specs[0].name), cli).await;
+        specs.into_iter().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
+        warning
+    });
+    queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.iter().flatten().for_each(|warning| warn(warning));
+    Ok(())
+}
+
+fn image_of(spec: &ServiceSpec) -> &str {
+    spec.task_template.container_spec.as_ref().map_or("", |container| &container.image)
+}
+
+/// Copies the platforms too, unless the compose file has a `platform`.
+fn copy_image(from: &TaskSpec, to: &mut TaskSpec) {
+    if let (Some(from), Some(to)) = (&from.container_spec, &mut to.container_spec) {
+        to.image.clone_from(&from.image);
+    }
+    if let (Some(from), Some(to)) = (&from.placement, &mut to.placement)
+        && to.platforms.is_empty()
+    {
+        to.platforms.clone_from(&from.platforms);
+    }
+}

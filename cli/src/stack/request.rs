@@ -1,0 +1,57 @@
+//! Turns compose files into the request that `stack plan` and `stack deploy` share.
+
+use super::files::FileFlags;
+use super::images::{self, Credentials, ResolveImage};
+use crate::cli::Cli;
+use crate::command_line::values;
+use crate::error::CliResult;
+use std::collections::BTreeMap;
+use swarm_compose::SecretSource;
+use swarm_types::deploy::{DeployRequest, StackSpec};
+
+#[derive(clap::Args, Debug)]
+pub(super) struct RequestFlags {
+    #[command(flatten)]
+    files: FileFlags,
+    /// Prune services that are no longer referenced
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    prune: Option<bool>,
+    /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never") (default "always")
+    #[arg(long, value_name = "string", value_parser = images::resolve_mode)]
+    resolve_image: Option<ResolveImage>,
+    /// Send registry authentication details to Swarm agents
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    with_registry_auth: Option<bool>,
+}
+
+pub(super) struct PreparedRequest {
+    pub(super) request: DeployRequest,
+    pub(super) secret_sources: BTreeMap<String, SecretSource>,
+}
+
+impl RequestFlags {
+    /// Loads the files and pins the images.
+    pub(super) async fn prepare(&self, name: &str, cli: &Cli) -> CliResult<PreparedRequest> {
+        let (mut stack, source) = self.files.load_stack(name)?;
+        let credentials = self.read_credentials(&stack.spec, cli)?;
+        let specs = stack.spec.services.iter_mut().map(|service| &mut service.spec);
+        images::pin_all(specs, name, self.resolve_image.unwrap_or(ResolveImage::Always), &credentials, cli).await?;
+        let request = DeployRequest {
+            stack: stack.spec,
+            prune: self.prune.unwrap_or_default(),
+            registry_auth: credentials.into_headers(),
+            source,
+            ..DeployRequest::default()
+        };
+        Ok(PreparedRequest { request, secret_sources: stack.secret_sources })
+    }
+
+    pub(super) fn read_credentials(&self, stack: &StackSpec, cli: &Cli) -> CliResult<Credentials> {
+        if self.with_registry_auth.unwrap_or_default() { Credentials::read(stack, cli) } else { Ok(Credentials::default()) }
+    }
+
+    /// Whether a flag sets something that a saved plan holds.
+    pub(super) fn conflicts_with_plan(&self) -> bool {
+        !self.files.is_empty() || self.prune.is_some() || self.resolve_image.is_some()
+    }
+}

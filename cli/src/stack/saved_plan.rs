@@ -1,0 +1,103 @@
+//! Writes and reads the file of `stack plan --out`. It holds no registry credentials, and neither the value nor a digest of a secret.
+
+use super::endpoint;
+use super::request::{PreparedRequest, RequestFlags};
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
+use crate::service::environment::{open_error, process_variable};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::path::Path;
+use swarm_compose::SecretSource;
+use swarm_types::deploy::{DeployRequest, ObjectChange, StackPlan};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(super) struct SavedPlan {
+    stack: String,
+    changes: Vec<ObjectChange>,
+    request: DeployRequest,
+    secret_sources: BTreeMap<String, SecretSource>,
+    needs_registry_auth: bool,
+}
+
+impl SavedPlan {
+    pub(super) fn new(stack: &str, prepared: PreparedRequest, plan: &StackPlan) -> CliResult<Self> {
+        let PreparedRequest { mut request, secret_sources } = prepared;
+        for secret in &mut request.stack.secrets {
+            let data = std::mem::take(&mut secret.data);
+            if !data.is_empty() && !secret_sources.contains_key(&secret.name) {
+                return Err(format!("a saved plan cannot hold the content of secret {}: use `file` or `environment`", secret.name).into());
+            }
+        }
+        let needs_registry_auth = !request.registry_auth.is_empty();
+        request.registry_auth.clear();
+        request.base = Some(plan.base.clone());
+        Ok(Self { stack: stack.to_owned(), changes: plan.changes.clone(), request, secret_sources, needs_registry_auth })
+    }
+
+    /// Replaces the file. Only its owner can read it, because the specs hold environment variables.
+    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
+        if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            return Err(io::Error::other("not a regular file"));
+        }
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
+        file.persist(path)?;
+        Ok(())
+    }
+
+    pub(super) fn read(path: &str, stack: &str) -> CliResult<Self> {
+        let bytes = std::fs::read(path).map_err(|error| open_error(path, &error))?;
+        let saved: Self = serde_json::from_slice(&bytes).map_err(|error| format!("{path} is not a file of 'stack plan --out': {error}"))?;
+        if saved.stack != stack {
+            return Err(format!("{path} is a plan for stack {}, not for {stack}", saved.stack).into());
+        }
+        Ok(saved)
+    }
+
+    /// Reads the secrets again, and checks that the request still makes the planned changes.
+    ///
+    /// The manager compares the base once more when it accepts the request.
+    pub(super) async fn into_request(self, flags: &RequestFlags, cli: &Cli) -> CliResult<DeployRequest> {
+        let Self { stack, changes, mut request, secret_sources, needs_registry_auth } = self;
+        for secret in &mut request.stack.secrets {
+            if let Some(source) = secret_sources.get(&secret.name) {
+                secret.data = read_secret(source).map_err(|error| error.context(&format!("secret {}", secret.name)))?.into();
+            }
+        }
+        request.registry_auth = flags.read_credentials(&request.stack, cli)?.into_headers();
+        if needs_registry_auth && request.registry_auth.is_empty() {
+            return Err("the plan was made with registry credentials: log in, and add --with-registry-auth".into());
+        }
+        let base = request.base.take();
+        let current: StackPlan = endpoint::post(&stack, "plan", &request, cli).await?;
+        if base != Some(current.base) {
+            return Err(format!("stack {stack} has changed since the plan was made: run 'swarm stack plan' again").into());
+        }
+        CliError::join(current.errors.into_iter().map(CliError::new).collect())?;
+        if let Some(change) = find_unmatched(&current.changes, &changes).or_else(|| find_unmatched(&changes, &current.changes)) {
+            return Err(format!("{} {} differs from the plan: run 'swarm stack plan' again", change.kind, change.name).into());
+        }
+        Ok(DeployRequest { base, ..request })
+    }
+}
+
+fn read_secret(source: &SecretSource) -> CliResult<Vec<u8>> {
+    Ok(match source {
+        SecretSource::File(path) => std::fs::read(path).map_err(|error| open_error(&path.to_string_lossy(), &error))?,
+        SecretSource::Variable(name) => {
+            process_variable(name).ok_or_else(|| format!("environment variable {name:?} is not set"))?.into_bytes()
+        }
+    })
+}
+
+/// Ignores the effects, because they count the tasks of the moment.
+fn find_unmatched<'a>(changes: &'a [ObjectChange], others: &[ObjectChange]) -> Option<&'a ObjectChange> {
+    changes.iter().find(|change| {
+        !others.iter().any(|other| {
+            (other.kind, &other.name, other.action, &other.fields) == (change.kind, &change.name, change.action, &change.fields)
+        })
+    })
+}

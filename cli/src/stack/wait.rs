@@ -1,0 +1,135 @@
+//! Follows a deployment until it ends. The leader decides the outcome, and does not depend on this client.
+
+use super::progress::DeploymentScreen;
+use crate::cli::Cli;
+use crate::error::{CliError, CliResult};
+use crate::output::{print_line, print_raw, terminal_size, warn};
+use crate::query::stack_path;
+use crate::service::progress::fetch_failure_report;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use swarm_types::deploy::{Deployment, Outcome, ServicePhase};
+use swarm_types::{Task, TaskId};
+use tokio::signal::unix::{SignalKind, signal};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A request to a host that has lost its power gets no response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Covers an election and a restart of the agent.
+const OUTAGE_MAX: Duration = Duration::from_secs(180);
+/// The logs of more services would hide the verdict.
+const FAILURE_REPORTS_MAX: usize = 5;
+/// 128 + SIGINT. An interrupted wait must not look like a successful deployment.
+const INTERRUPTED: u8 = 130;
+
+/// Fails unless the deployment succeeds.
+pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) -> CliResult {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let screen = (!is_quiet).then(DeploymentScreen::for_stdout);
+    let wait = DeploymentWait { stack, number, cli, screen, deployment: Deployment::default(), failure_reports: BTreeMap::new() };
+    tokio::select! {
+        verdict = wait.run() => verdict,
+        _ = interrupt.recv() => {
+            warn(&format!("\nThe deployment continues in the cluster. {}", history_hint(stack)));
+            Err(CliError::silent(INTERRUPTED))
+        }
+    }
+}
+
+fn history_hint(stack: &str) -> String {
+    format!("Run 'swarm stack history {stack}' to see its outcome.")
+}
+
+struct DeploymentWait<'a> {
+    stack: &'a str,
+    number: u64,
+    cli: &'a Cli,
+    screen: Option<DeploymentScreen>,
+    deployment: Deployment,
+    /// By the name of a service.
+    failure_reports: BTreeMap<String, FailureReport>,
+}
+
+struct FailureReport {
+    task: TaskId,
+    text: String,
+}
+
+impl DeploymentWait<'_> {
+    async fn run(mut self) -> CliResult {
+        loop {
+            self.deployment = self.fetch_deployment().await?;
+            self.draw()?;
+            self.fetch_failure_reports().await;
+            if self.deployment.outcome.is_final() {
+                return self.report_verdict();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Repeats the request during an outage.
+    async fn fetch_deployment(&mut self) -> CliResult<Deployment> {
+        let path = format!("{}/deployment?number={}", stack_path(self.stack), self.number);
+        let start = Instant::now();
+        loop {
+            let failure = match tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.client().get(&path).unversioned().fetch()).await {
+                Ok(Ok(deployment)) => return Ok(deployment),
+                Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error() && status != 429) => {
+                    return Err(error.into());
+                }
+                Ok(Err(error)) => CliError::from(error),
+                Err(_) => CliError::new("the manager does not respond"),
+            };
+            if start.elapsed() > OUTAGE_MAX {
+                return Err(
+                    format!("{failure}\nThe deployment continues when the cluster has a leader. {}", history_hint(self.stack)).into()
+                );
+            }
+            self.deployment.message = format!("waiting for the managers: {failure}");
+            self.draw()?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn draw(&mut self) -> CliResult {
+        self.screen.as_mut().map_or(Ok(()), |screen| print_raw(&screen.draw(&self.deployment, terminal_size())))
+    }
+
+    /// Reads each log as soon as its task has failed, because a rollback may remove the task.
+    async fn fetch_failure_reports(&mut self) {
+        let failures = self.deployment.services.iter().filter_map(|service| Some((&service.name, service.failed_task?)));
+        for (service, id) in failures.take(FAILURE_REPORTS_MAX) {
+            if self.failure_reports.get(service).is_some_and(|report| report.task == id) {
+                continue;
+            }
+            // If the task history no longer has the task, the message of the deployment still gives the reason.
+            if let Ok(Ok(task)) = tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.get::<Task>(&format!("/tasks/{id}"))).await {
+                let text = fetch_failure_report(service, &task, self.cli).await;
+                self.failure_reports.insert(service.clone(), FailureReport { task: id, text });
+            }
+        }
+    }
+
+    fn report_verdict(self) -> CliResult {
+        let Self { stack, deployment: Deployment { revision, outcome, message, services, .. }, mut failure_reports, .. } = self;
+        for service in services.iter().filter(|service| service.phase == ServicePhase::Done && service.failed_task.is_none()) {
+            failure_reports.remove(&service.name);
+        }
+        let reports = failure_reports.into_values().map(|report| report.text);
+        let verdict = match outcome {
+            Outcome::Succeeded => {
+                // A dependency with `required: false` may have failed.
+                reports.for_each(|report| warn(&report));
+                return self.screen.map_or(Ok(()), |_| print_line(&format!("Stack {stack} runs revision {revision}.")));
+            }
+            Outcome::RolledBack => "was rolled back",
+            Outcome::Superseded => "was superseded",
+            Outcome::Failed | Outcome::Deploying | Outcome::RollingBack => "failed",
+        };
+        let reason = if message.is_empty() { message } else { format!(": {message}") };
+        CliError::join(
+            [format!("the deployment of stack {stack} {verdict}{reason}")].into_iter().chain(reports).map(CliError::new).collect(),
+        )
+    }
+}
