@@ -2,6 +2,7 @@
 
 mod canary;
 mod order;
+mod revisions;
 mod versions;
 
 use std::fs;
@@ -11,15 +12,23 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{Cluster, Output, docker_client, run, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{swarm_stdout, words};
+use swarm_tests::services::{expect_lines, swarm_stdout, words};
+use swarm_tests::walkthrough::{build_images, run_walkthrough};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 const CHECKS: &[Check<Cluster>] = &[
-    ("a stack serves its route after an election", order::route_survives_an_election),
     ("a changed secret rolls a service once, unless it is pinned", versions::services_roll_once_or_stay_pinned),
     ("a reload writes in place and signals", versions::a_reload_writes_in_place_and_signals),
     ("a canary gets its share until a rollback or a promotion", canary::manual_canary_gets_its_share),
     ("the responses of an automatic canary decide its verdict", canary::responses_decide_an_automatic_canary),
+    ("the order holds after a killed client and an election", order::leader_keeps_the_order),
+    ("a failed migration changes nothing else", order::failed_migration_changes_nothing),
+    ("a newer deployment replaces the older one, and awaits its migration", order::newer_deployment_replaces_the_older),
+    ("a saved plan applies as shown, or is refused", revisions::saved_plan_applies_or_is_refused),
+    ("a rollback restores the images and secrets of a revision", revisions::rollback_restores_a_revision),
+    ("one failed service takes the whole stack back", revisions::failed_service_takes_the_stack_back),
+    ("a deployment waits for the tasks of the removed stack", revisions::deployment_waits_for_a_removal),
+    ("the walkthrough of the guestbook passes", walkthrough_passes),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -32,6 +41,11 @@ fn set_up() -> Result<Cluster> {
     let root = cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;
     fs::write(root_file(&cluster), root)?;
     Ok(cluster)
+}
+
+fn walkthrough_passes(cluster: &Cluster) -> Result<()> {
+    build_images(&["guestbook"])?;
+    run_walkthrough(cluster, "examples/guestbook/README.md")
 }
 
 fn root_file(cluster: &Cluster) -> PathBuf {
@@ -87,6 +101,11 @@ impl<'a> TestStack<'a> {
     fn docker(&self, line: &str) -> Result<Output> {
         let client = [28, 20].into_iter().find_map(docker_client).context("no docker client: run scripts/setup.sh")?;
         run_with_timeout(self.command(&format!("'{}' {line}", client.path.display())), LONG_TIMEOUT, None)
+    }
+
+    /// `expected` has the number and the outcome of each revision, the newest first.
+    fn expect_history(&self, expected: &[&str]) -> Result<()> {
+        expect_lines(self.cluster, &format!("stack history --format '{{{{.Revision}}}} {{{{.Outcome}}}}' {}", self.name), expected)
     }
 
     fn command(&self, line: &str) -> Command {

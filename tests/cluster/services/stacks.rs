@@ -89,7 +89,9 @@ fn a_second_file_changes_and_prunes(cluster: &Cluster) -> Result<()> {
     let lines = deployed.lines()?;
     ensure!(lines.last().is_some_and(|line| line == "Removing service shop_other"), "{lines:?}");
     cluster.wait_running("shop_web", 1, TIMEOUT)?;
-    cluster.until("the pruned stack", TIMEOUT, || expect_stdout(cluster.swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?, "shop_web 1/1"))?;
+    cluster.until("the pruned stack", TIMEOUT, || {
+        expect_stdout(cluster.swarm(1, &["stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"])?, "shop_web 1/1")
+    })?;
     let removed = cluster.docker(1, &["stack", "rm", "shop"])?;
     ensure!(removed.code() == Some(0), "{removed}");
     expect_stdout(cluster.swarm(1, &["network", "ls", "--quiet", "--filter", "label=com.docker.stack.namespace=shop"])?, "")
