@@ -36,7 +36,8 @@ services:
       start_period: 1m
     deploy:
       replicas: 2
-      update_config: {order: start-first, parallelism: 2, monitor: 1s}
+      update_config: &policy {order: start-first, parallelism: 2, monitor: 1s}
+      rollback_config: *policy
       labels:
         swarm.route: guestbook.example.com:80
 

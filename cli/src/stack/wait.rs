@@ -75,6 +75,9 @@ impl DeploymentWait<'_> {
         loop {
             let failure = match tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.client().get(&path).unversioned().fetch()).await {
                 Ok(Ok(deployment)) => return Ok(deployment),
+                Ok(Err(error)) if error.is_not_found() => {
+                    return Err(format!("stack {} was removed during its deployment", self.stack).into());
+                }
                 Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error() && status != 429) => {
                     return Err(error.into());
                 }
