@@ -30,9 +30,9 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
     Err(Denial(format!("{principal} may not change the data of {}, because {user} uses it; an admin of the cluster may", payload.name)))
 }
 
-/// A running update may return to the previous spec by itself.
+/// A running update or a canary may return to the previous spec by itself.
 fn possible_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
-    let previous = service.previous.iter().filter(|_| service.rollout.is_some());
+    let previous = service.previous.iter().filter(|_| service.rollout.is_some() || service.canary.is_some());
     previous.chain([&service.current]).map(|stored| &*stored.spec)
 }
 

@@ -89,11 +89,11 @@ configs: {{settings: {{file: ./settings, template_driver: golang}}}}"
     publish("config", "settings", "{{secret \"missing\"}}")?;
     cluster
         .until("the error of the reload", LONG_TIMEOUT, || expect_exit(&stack.swarm(errors)?, 0, &["reload failed: expanding config"]))?;
-    cluster.agent(2).stop()?;
-    let published = publish("config", "settings", "b={{secret \"key\"}};");
-    cluster.agent(2).start_again()?;
-    published?;
+    stack.write("settings", "b={{secret \"key\"}};")?;
+    stack.deploy(&text.replace("deploy: {", "deploy: {labels: [swarm.reload=HUP], update_config: {monitor: 100ms}, "), "")?.ok()?;
     expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;")?;
     cluster.until("the end of the error", LONG_TIMEOUT, || expect_stdout(stack.swarm(errors)?, ""))?;
-    cluster.wait_ready(3, 0)
+    // Revision 2 has added the label.
+    stack.swarm("service rollback --detach --to 2 reload_app")?.ok()?;
+    expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;a=first;")
 }

@@ -6,11 +6,12 @@ use super::service_pass::ServicePass;
 use crate::{predicates::is_live, slots::SlotKey};
 
 pub(super) fn reload_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
-    let current = &pass.template().spec;
-    for task in pass.tasks(key).iter().filter(|task| task.spec != current.id && is_live(task)) {
-        let has_other_versions = pass.planning.template(task.spec).is_some_and(|old| old.spec.payload_versions != current.payload_versions);
-        if has_other_versions && !pass.is_outdated(task) {
-            pass.edit(key, task.id, |task| task.spec = current.id);
+    let service = pass.service();
+    for task in pass.tasks(key).iter().filter(|task| is_live(task)) {
+        let desired = service.spec_for(task);
+        let old = pass.planning.template(task.spec);
+        if old.is_some_and(|old| old.spec.payload_versions != desired.payload_versions) && !pass.is_outdated(task) {
+            pass.edit(key, task.id, |task| task.spec = desired.template);
         }
     }
 }

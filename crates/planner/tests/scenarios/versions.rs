@@ -131,6 +131,19 @@ fn a_reload_and_its_rollback_keep_the_tasks() {
 }
 
 #[test]
+fn a_canary_keeps_its_version_to_itself_and_delays_the_next() {
+    let mut world = world_with(label(RELOAD_LABEL, "HUP"));
+    update(&mut world, label("swarm.canary", "1"));
+    publish(&mut world, true);
+    update(&mut world, |spec| container(spec).image = "image:2".into());
+    publish(&mut world, false);
+    update(&mut world, |_| {});
+    assert_eq!(settled_versions(&mut world), [1, 1, 2]);
+    world.commit(Actor::Operator, vec![swarm_planner::promote_canary(&world.state, world.get("web"), world.now).unwrap()]);
+    assert_eq!(settled_versions(&mut world), [3, 3]);
+}
+
+#[test]
 fn a_pin_holds_until_its_text_changes() {
     let mut world = world_with(label(PIN_LABEL, "a"));
     publish(&mut world, false);
