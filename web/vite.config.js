@@ -6,7 +6,10 @@ import { defineConfig } from "vite";
 const licenses = {
   name: "licenses",
   generateBundle() {
-    const notices = Object.keys(JSON.parse(readFileSync("package.json")).dependencies).map((name) => {
+    const bundled = [...this.getModuleIds()].flatMap((id) => id.match(/node_modules\/((@[^/]+\/)?[^/]+)/)?.[1] ?? []);
+    // The font is no module.
+    const names = new Set([...bundled, ...Object.keys(JSON.parse(readFileSync("package.json")).dependencies)]);
+    const notices = [...names].sort().map((name) => {
       const file = readdirSync(`node_modules/${name}`).find((file) => /^license/i.test(file));
       return `# ${name}\n\n${readFileSync(`node_modules/${name}/${file}`)}`;
     });

@@ -16,6 +16,7 @@ const API_PORT: u16 = 2376;
 const CHECKS: &[Check<Cluster>] = &[
     ("a link logs one browser in, and the page is small", |cluster| browser::run(cluster, "login")),
     ("dialogs deploy, update, roll back and scale a service", |cluster| browser::run(cluster, "deploy")),
+    ("the editor plans and deploys a stack, with its history and a canary", |cluster| browser::run(cluster, "stacks")),
     ("the overview shows a failure, its cause and its log", |cluster| browser::run(cluster, "failure")),
     ("logs are text, and the terminal takes input", |cluster| browser::run(cluster, "logs")),
     ("every manager has the usage, the volumes and the logs of all nodes", node_reports::reach_every_manager),

@@ -2,7 +2,9 @@
   import { untrack } from "svelte";
   import { connection } from "../api/connection.svelte";
   import { messageOf } from "../api/http";
+  import Changes from "../components/Changes.svelte";
   import Command from "../components/Command.svelte";
+  import ObjectChanges from "../components/ObjectChanges.svelte";
   import Prose from "../components/Prose.svelte";
   import { navigate } from "../lib/router.svelte";
   import { notify, notifyError } from "../lib/toast.svelte";
@@ -23,13 +25,11 @@
     if (missing.length) return { hint: `Fill in: ${missing.map(([, field]) => field.label).join(", ")}.` };
     try {
       const preview = action.preview(values);
-      return preview.changes?.length === 0 ? { hint: "Nothing." } : { preview };
+      return (preview.changes ?? preview.objects)?.length === 0 && !preview.refusal ? { hint: "Nothing." } : { preview };
     } catch (error) {
       return { hint: messageOf(error) };
     }
   });
-
-  const shorten = (value: string) => value.replace(/(@sha256:\w{12})\w{52}$/, "$1…") || '""';
 
   async function apply(event: SubmitEvent) {
     event.preventDefault();
@@ -95,21 +95,11 @@
       {/if}
       <section>
         <h3>What will change</h3>
-        {#if preview?.changes}
-          <dl class="card">
-            {#each preview.changes as { name, from, to, note }}
-              <dt>{name}</dt>
-              <dd>
-                {#if from !== undefined}<del class="bad">{shorten(from)}</del>{/if}
-                {#if from !== undefined && to !== undefined}→{/if}
-                {#if to !== undefined}<ins class="good">{shorten(to)}</ins>{/if}
-                {#if note}<small class="warn toned">{note}</small>{/if}
-              </dd>
-            {/each}
-          </dl>
-        {/if}
+        {#if preview?.refusal}<p class="notice bad" role="alert"><Prose text={preview.refusal} /></p>{/if}
+        {#if preview?.changes}<Changes changes={preview.changes} />{/if}
+        {#if preview?.objects}<ObjectChanges objects={preview.objects} />{/if}
         <p class="muted" aria-live="polite">{preview?.effect ?? hint}</p>
-        {#if preview?.warning}<p class="notice warn">{preview.warning}</p>{/if}
+        {#if preview?.warning}<p class="notice warn"><Prose text={preview.warning} /></p>{/if}
       </section>
       {#if preview}
         <section>
@@ -122,7 +112,10 @@
       {#if failure}<p class="notice bad" role="alert"><Prose text={failure} /></p>{/if}
       <button type="button" class="button" disabled={isApplying} onclick={() => element?.close()}>{outcome ? "Close" : "Cancel"}</button>
       {#if !outcome}
-        <button class={["button primary", { bad: action.isDestructive }]} disabled={!preview || isApplying || connection.state !== "live"}>
+        <button
+          class={["button primary", { bad: action.isDestructive }]}
+          disabled={!preview || !!preview.refusal || isApplying || connection.state !== "live"}
+        >
           {isApplying ? "Applying…" : action.verb}
         </button>
       {/if}
@@ -157,23 +150,6 @@
   textarea {
     resize: vertical;
   }
-  dl {
-    grid-template-columns: fit-content(45%) minmax(0, 1fr);
-    padding: 10px 12px;
-    border-radius: 8px;
-  }
-  del,
-  ins {
-    padding: 2px 5px;
-    border-radius: 4px;
-    background: var(--tint);
-    color: var(--tone);
-    font: 12.5px var(--mono);
-  }
-  ins,
-  del:not(:last-child) {
-    text-decoration: none;
-  }
   .buttons {
     position: sticky;
     bottom: 0;
@@ -183,7 +159,7 @@
     border-top: 1px solid var(--line);
     background: var(--surface);
   }
-  [role="alert"] {
+  .notice {
     width: 100%;
     white-space: pre-line;
   }

@@ -1,5 +1,6 @@
 // Every write is an action: the dialog asks for its fields, previews the result, and applies it after a confirmation.
 
+import type { ObjectChange } from "../api/deployments";
 import { notifyError } from "../lib/toast.svelte";
 
 export interface Action {
@@ -31,6 +32,10 @@ export interface Change {
 export interface Preview {
   /** An empty list disables the confirmation. */
   changes?: Change[];
+  /** Takes the place of `changes` if the manager has computed them. */
+  objects?: ObjectChange[];
+  /** The reason for which the manager would refuse the change. It disables the confirmation. */
+  refusal?: string;
   effect: string;
   warning?: string;
   /** The command line with the same result. */

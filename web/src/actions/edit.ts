@@ -11,6 +11,7 @@ export const command = (words: string, ...args: (string | string[])[]) => `swarm
 export const flags = (flag: string, ...values: string[]) => values.filter(Boolean).flatMap((value) => [flag, value]);
 export const lines = (text: string) => text.split("\n").filter((line) => line.trim());
 export const pairs = (labels: Labels = {}) => Object.entries(labels).map(([name, value]) => `${name}=${value}`);
+export const encodeBase64 = (bytes: Uint8Array) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 
 /** A rolling update raises the version without a change of the spec. */
 const ATTEMPTS_MAX = 5;

@@ -1,11 +1,13 @@
 // The actions on stacks, networks, secrets and configs.
 
-import { hasStatus, messageOf, request, withParams } from "../api/http";
-import { STACK_LABEL } from "../api/objects";
+import { stackPath } from "../api/deployments";
+import { request, withParams } from "../api/http";
+import { STACK_LABEL, type Versioned } from "../api/objects";
+import type { PayloadRow } from "../api/summaries";
 import { capitalize } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action } from "./action.svelte";
-import { command, flags, inStack, pairs, stackField } from "./edit";
+import { command, encodeBase64, flags, inStack, pairs, stackField, updateSpec } from "./edit";
 
 export function createNetwork(): Action {
   return {
@@ -34,6 +36,8 @@ export function createNetwork(): Action {
   };
 }
 
+const encodeText = (text: string) => encodeBase64(new TextEncoder().encode(text));
+
 export function createPayload(kind: "secret" | "config"): Action {
   return {
     title: `New ${kind}`,
@@ -41,14 +45,31 @@ export function createPayload(kind: "secret" | "config"): Action {
     fields: { name: { label: "Name" }, stack: stackField(), data: { label: "Value", type: "lines" } },
     preview({ name, stack, data }) {
       const { Name, Labels } = inStack(stack, name);
-      const encode = () => btoa(Array.from(new TextEncoder().encode(data), (byte) => String.fromCharCode(byte)).join(""));
       return {
         changes: [{ name: capitalize(kind), to: Name }],
         effect: `Services can mount it as a file.${kind === "secret" ? " The API never shows its value again." : ""}`,
         command: command(`${kind} create`, flags("--label", ...pairs(Labels)), Name, "FILE"),
-        apply: () => request("POST", `/${kind}s/create`, { Name, Labels, Data: encode() }),
+        apply: () => request("POST", `/${kind}s/create`, { Name, Labels, Data: encodeText(data) }),
       };
     },
+  };
+}
+
+export async function updatePayload(kind: "secret" | "config", { ID, Name, UsedBy }: PayloadRow): Promise<Action> {
+  const stored = await request<Versioned<{ Data?: string }>>("GET", `/${kind}s/${ID}`);
+  return {
+    title: `Update ${Name}`,
+    verb: "Update",
+    fields: { data: { label: "New value", type: "lines" } },
+    preview: ({ data }) => ({
+      effect: `A different value becomes a new version. ${
+        UsedBy.Total
+          ? "Each service that uses it replaces its tasks, reloads the file or stays pinned, as its labels say."
+          : "No service uses it."
+      }`,
+      command: command(`${kind} update`, Name, "FILE"),
+      apply: () => updateSpec(kind, stored, (spec) => (spec.Data = encodeText(data))),
+    }),
   };
 }
 
@@ -67,34 +88,24 @@ export function removeObject(kind: "network" | "secret" | "config", { ID, Name }
   };
 }
 
-/** Removes exactly the objects that the preview lists. After a failure, confirming again removes the rest. */
 export async function removeStack(stack: string): Promise<Action> {
-  type Listed = { ID: string; Spec: { Name: string } } | { Id: string; Name: string };
+  type Listed = { Spec: { Name: string } } | { Name: string };
   const filters = JSON.stringify({ label: [`${STACK_LABEL}=${stack}`] });
   const list = async (kind: string) => {
     const listed = await request<Listed[]>("GET", withParams(`/${kind}s`, { filters }));
-    return listed.map((one) => ("Id" in one ? { kind, id: one.Id, name: one.Name } : { kind, id: one.ID, name: one.Spec.Name }));
+    return listed.map((one) => ({ name: capitalize(kind), from: "Spec" in one ? one.Spec.Name : one.Name }));
   };
-  // Services come first, because they use the others.
-  const objects = (await Promise.all(["service", "secret", "config", "network"].map(list))).flat();
+  const changes = (await Promise.all(["service", "secret", "config", "network"].map(list))).flat();
   return {
     title: `Remove the stack ${stack}`,
     verb: "Remove",
     isDestructive: true,
     preview: () => ({
-      changes: objects.map(({ kind, name }) => ({ name: capitalize(kind), from: name })),
+      changes,
       effect: "All its tasks stop. Named volumes, grants and the quota stay.",
-      warning: "A removed stack cannot be rolled back, and the values of its secrets are lost.",
+      warning: "Its history and the values of its secrets are lost, so it cannot be rolled back.",
       command: command("stack rm", stack),
-      async apply() {
-        for (const [done, { kind, id, name }] of objects.entries()) {
-          await request("DELETE", `/${kind}s/${id}`).catch((error) => {
-            if (!hasStatus(error, 404))
-              throw new Error(`Removed ${done} of ${objects.length} objects, but not ${kind} ${name}: ${messageOf(error)}`);
-          });
-        }
-        return { path: pathTo("stacks") };
-      },
+      apply: () => request("POST", stackPath(stack, "remove")).then(() => ({ path: pathTo("stacks") })),
     }),
   };
 }

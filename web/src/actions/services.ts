@@ -8,7 +8,7 @@ import { pathTo } from "../lib/router.svelte";
 import type { Action, Outcome } from "./action.svelte";
 import { command, diffSpecs, flags, inStack, pairEditor, pairs, parseCount, parsePairs, stackField, updateSpec } from "./edit";
 
-const inspect = (row: ServiceRow) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
+export const inspect = (row: { ID: string }) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
 
 function describeRollout({ Desired, Mode, Update }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
   if (Mode.endsWith("job")) return { effect: "The job runs again." };
@@ -56,7 +56,7 @@ export async function restart(row: ServiceRow): Promise<Action> {
 }
 
 /** Pins a tag to its digest and its platforms, as the command line does, so that all nodes run the same image. */
-async function resolveImage(image: string) {
+export async function resolveImage(image: string) {
   const warnings: string[] = [];
   let pinned = /[:@][^/]*$/.test(image) ? image : `${image}:latest`;
   let platforms: Platform[] = [];

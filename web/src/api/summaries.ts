@@ -1,6 +1,7 @@
 // The responses of `GET /swarm/summaries/{name}` and of `GET /swarm/watch`. `crates/summary` computes them.
 // A field is never absent. Times are RFC 3339. CPU is in billionths of a core, and memory and disk space are in bytes.
 
+import type { CanaryStatus, Deployment, Revision } from "./deployments";
 import type { AuditRecord, Labels, RouteStatus, Severity, StackStatus, UpdateState, User } from "./objects";
 
 /**
@@ -19,8 +20,10 @@ export interface Summaries {
   search: Reference[];
   /** Sort keys: name, health, services, tasks, cpu, memory. */
   stacks: Page<StackRow>;
-  /** Takes `stack`. */
-  stack: StackRow & { Status: StackStatus };
+  /** Takes `stack`. The deployment omits unchanged services, and all services once it has succeeded. */
+  stack: StackRow & { Status: StackStatus; Deployment: Deployment | null };
+  /** Takes `stack` or `service`. Newest first. */
+  history: Page<Revision>;
   /** Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`, `config`. */
   services: Page<ServiceRow>;
   /** Takes `service`. */
@@ -147,6 +150,7 @@ export interface ServiceRow {
 export interface ServiceDetail extends ServiceRow {
   UpdatedBy: string;
   HasPreviousSpec: boolean;
+  Canary: CanaryStatus | null;
   Command: string[];
   /** Values are redacted without the right `env`. */
   Env: string[];
@@ -257,7 +261,10 @@ export interface NetworkRow extends StackObjectRow {
   Flags: string[];
 }
 
-export type PayloadRow = StackObjectRow;
+export interface PayloadRow extends StackObjectRow {
+  /** `Services` has the versions that the listed services run. */
+  Versions: { Current: number; Services: Record<string, number[] | undefined> };
+}
 
 export interface VolumeRow {
   Name: string;

@@ -3,10 +3,10 @@
   import { capitalize } from "../lib/format";
 
   const TONES = {
-    good: ["healthy", "running", "ready", "allowed", "connected"],
-    busy: ["updating", "starting", "stopping", "connecting"],
-    warn: ["degraded", "waiting", "drain", "pause", "unknown"],
-    bad: ["down", "failed", "lost", "unreachable", "disconnected", "denied"],
+    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create"],
+    busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update"],
+    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back"],
+    bad: ["down", "failed", "lost", "unreachable", "disconnected", "denied", "remove"],
   };
   const WORDS: Record<string, string> = { drain: "drained", pause: "paused" };
 

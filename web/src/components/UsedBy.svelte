@@ -2,8 +2,10 @@
   import type { UsedBy } from "../api/summaries";
   import { pathTo } from "../lib/router.svelte";
 
-  let { services }: { services: UsedBy } = $props();
+  let { services, note }: { services: UsedBy; note?: (service: string) => string } = $props();
 </script>
 
-{#each services.Rows as name}<a class="tag" href={pathTo("services", name)}>{name}</a>{:else}<span class="muted">No service</span>{/each}
+{#each services.Rows as name}<a class="tag" href={pathTo("services", name)}>{name}{note?.(name)}</a>{:else}<span class="muted"
+    >No service</span
+  >{/each}
 {#if services.Total > services.Rows.length}<span class="muted">and {services.Total - services.Rows.length} more</span>{/if}

@@ -24,3 +24,5 @@ export function relativeTime(time: string, nowMs: number): string {
   const text = `${Math.floor(distance / size)} ${unit}`;
   return seconds > 0 ? `${text} ago` : `in ${text}`;
 }
+
+export const shortenDigest = (image: string) => image.replace(/(@sha256:\w{12})\w{52}$/, "$1…");

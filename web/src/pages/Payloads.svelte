@@ -1,8 +1,10 @@
 <script lang="ts">
+  import Pencil from "@lucide/svelte/icons/pencil";
   import Trash from "@lucide/svelte/icons/trash-2";
   import { openAction } from "../actions/action.svelte";
-  import { createPayload, removeObject } from "../actions/objects";
+  import { createPayload, removeObject, updatePayload } from "../actions/objects";
   import { can, live } from "../api/connection.svelte";
+  import type { PayloadRow } from "../api/summaries";
   import Heading from "../components/Heading.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
   import Time from "../components/Time.svelte";
@@ -12,7 +14,12 @@
 
   const kind = route.section === "secrets" ? "secret" : "config";
   const source = live(`${kind}s`, tableParams);
-  const columns = { [capitalize(kind)]: "name", "Used by": "", Created: "-created", Actions: "" };
+  const columns = { [capitalize(kind)]: "name", Version: "", "Used by": "", Created: "-created", Actions: "" };
+
+  function describeOtherVersions({ Versions: { Current, Services } }: PayloadRow, service: string): string {
+    const versions = new Map(Object.entries(Services)).get(service);
+    return versions?.some((version) => version !== Current) ? ` · version ${versions.join(" and ")}` : "";
+  }
 </script>
 
 <Heading title="{capitalize(kind)}s"
@@ -28,9 +35,13 @@
           <strong>{payload.Name}</strong>
         {/if}
       </td>
-      <td><UsedBy services={payload.UsedBy} /></td>
+      <td data-label="Version">{payload.Versions.Current}</td>
+      <td><UsedBy services={payload.UsedBy} note={(service) => describeOtherVersions(payload, service)} /></td>
       <td><Time time={payload.CreatedAt} /></td>
       <td class="actions">
+        {#if can("deploy", payload.Stack)}
+          <button class="icon" title="Update {payload.Name}" onclick={() => openAction(updatePayload(kind, payload))}><Pencil /></button>
+        {/if}
         {#if can("deploy", payload.Stack) && !payload.UsedBy.Total}
           <button class="icon" title="Remove {payload.Name}" onclick={() => openAction(removeObject(kind, payload))}><Trash /></button>
         {/if}

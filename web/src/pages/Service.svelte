@@ -8,6 +8,8 @@
   import Status from "../components/Status.svelte";
   import { count } from "../lib/format";
   import { pathOf, pathTo, route } from "../lib/router.svelte";
+  import Canary from "../panels/deployment/Canary.svelte";
+  import History from "../panels/deployment/History.svelte";
   import Logs from "../panels/Logs.svelte";
   import Problems, { problemParams } from "../panels/Problems.svelte";
   import RouteLink from "../panels/RouteLink.svelte";
@@ -39,7 +41,7 @@
   title={service?.Name ?? route.id}
   {parent}
   text={service && `${service.Image} · ${service.Running} of ${count(service.Desired, "task")}`}
-  tabs={service && ["overview", can("logs") && "logs", "configuration"]}
+  tabs={service && ["overview", can("logs") && "logs", "configuration", "history"]}
 >
   {#snippet status()}{#if service}<Status state={service.Health} />{/if}{/snippet}
   {#if service && can("scale")}
@@ -49,7 +51,9 @@
   {#if service && can("deploy")}
     <button class="button" onclick={() => openAction(changeImage(service))}>Image</button>
     <button class="button" onclick={() => openAction(changeEnvironment(service))}>Environment</button>
-    {#if service.HasPreviousSpec}<button class="button" onclick={() => openAction(rollBack(service.ID))}>Roll back</button>{/if}
+    {#if service.HasPreviousSpec && !service.Canary}<button class="button" onclick={() => openAction(rollBack(service.ID))}
+        >Roll back</button
+      >{/if}
     <button class="button bad" onclick={() => openAction(removeService(service))}>Remove</button>
   {/if}
 </Heading>
@@ -60,9 +64,13 @@
       <Logs kind="service" name={service.Name} />
     {:else if route.tab === "configuration"}
       <ServiceConfiguration {service} />
+    {:else if route.tab === "history"}
+      <History kind="service" />
     {:else}
       <Problems problems={problems.value} />
-      {#if service.Update?.State === "updating" || service.Update?.State === "rollback_started"}
+      {#if service.Canary}
+        <Canary {service} canary={service.Canary} />
+      {:else if service.Update?.State === "updating" || service.Update?.State === "rollback_started"}
         <div class="card padded"><UpdateProgress {service} /></div>
       {/if}
       <Usage {scope} />

@@ -9,6 +9,8 @@
   import Status from "../components/Status.svelte";
   import { bytes, cores, count, integer } from "../lib/format";
   import { pathTo, route } from "../lib/router.svelte";
+  import History from "../panels/deployment/History.svelte";
+  import Progress from "../panels/deployment/Progress.svelte";
   import Logs from "../panels/Logs.svelte";
   import Problems, { problemParams } from "../panels/Problems.svelte";
   import ServiceTable from "../panels/ServiceTable.svelte";
@@ -28,20 +30,24 @@
   title={route.id}
   parent={{ name: "Stacks", path: pathTo("stacks") }}
   text={stack && `${count(stack.Services, "service")} · ${stack.Running} of ${count(stack.Desired, "task")}`}
-  tabs={stack && ["overview", can("logs") && "logs"]}
+  tabs={stack && ["overview", can("logs") && "logs", "history"]}
 >
   {#snippet status()}{#if stack}<Status state={stack.Health} />{/if}{/snippet}
   {#if stack && can("deploy")}
+    <a class="button" href={pathTo("editor", stack.Name)}>Edit</a>
     <button class="button" onclick={() => openAction(createService(stack.Name))}>New service</button>
     <button class="button bad" onclick={() => openAction(removeStack(stack.Name))}>Remove</button>
   {/if}
 </Heading>
 
 <Loaded {source}>
-  {#snippet children({ Name, Status: { Policy, Usage: used } })}
+  {#snippet children({ Name, Deployment, Status: { Policy, Usage: used } })}
     {#if route.tab === "logs"}
       <Logs kind="stack" name={Name} />
+    {:else if route.tab === "history"}
+      <History kind="stack" />
     {:else}
+      {#if Deployment}<Progress deployment={Deployment} />{/if}
       <Problems problems={problems.value} />
       <Usage {scope} />
       <ServiceTable stack={Name} />

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { live } from "../api/connection.svelte";
+  import { can, live } from "../api/connection.svelte";
   import Heading from "../components/Heading.svelte";
   import Status from "../components/Status.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
@@ -10,7 +10,9 @@
   const columns = { Stack: "name", State: "health", Services: "-services", Tasks: "-tasks", CPU: "-cpu", Memory: "-memory" };
 </script>
 
-<Heading title="Stacks" />
+<Heading title="Stacks">
+  {#if can("deploy")}<a class="button primary" href={pathTo("editor")}>New stack</a>{/if}
+</Heading>
 <Table {source} {columns} noun="stacks" hint="`swarm stack deploy -c compose.yml NAME` deploys a Compose file as a stack.">
   {#snippet row(stack)}
     <tr>

@@ -51,6 +51,9 @@ const OBJECT_PAGES = new Map<string, PageLoader>([
   ["configs", () => import("../pages/Config.svelte")],
 ]);
 
+const loadEditor: PageLoader = () => import("../pages/Editor.svelte");
+
 export function findPage(section: string, id: string): PageLoader | undefined {
+  if (section === "editor") return loadEditor;
   return id ? OBJECT_PAGES.get(section) : SECTIONS.find(({ path }) => path === section)?.page;
 }

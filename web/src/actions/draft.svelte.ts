@@ -1,0 +1,54 @@
+// The input of the editor. It outlives a visit to another screen, and stays in memory because its files may hold secrets.
+
+import { stackPath, type ConvertResponse } from "../api/deployments";
+import { hasStatus, request } from "../api/http";
+import { parsePairs, splitPair } from "./edit";
+
+export class Draft {
+  name = $state("");
+  text = $state("");
+  /** One `NAME=VALUE` per line. */
+  variables = $state("");
+  /** `data` is base64. */
+  files = $state<{ path: string; data: string }[]>([]);
+  prunes = $state(false);
+  rollsBackStack = $state(false);
+  /** The text as it was loaded or deployed. */
+  savedText = "";
+
+  /** Asks the manager for the objects of the stack. */
+  async convert(): Promise<ConvertResponse> {
+    return request("POST", stackPath(this.name, "convert"), {
+      Text: this.text,
+      Variables: Object.fromEntries(parsePairs(this.variables).map(splitPair)),
+      Files: Object.fromEntries(this.files.map(({ path, data }) => [path, data])),
+    });
+  }
+
+  markDeployed() {
+    this.savedText = this.text;
+    // A file that stayed attached would undo a later update of its secret.
+    this.files = [];
+    if (drafts[""] === this) delete drafts[""];
+    drafts[this.name] = this;
+  }
+}
+
+/** By the name of the stack. The draft of a new stack has the empty name. */
+const drafts: Record<string, Draft> = Object.create(null);
+
+/** A draft without edits gets the file that was deployed last. */
+export async function openDraft(stack: string): Promise<Draft> {
+  const draft = (drafts[stack] ??= Object.assign(new Draft(), { name: stack }));
+  if (!stack || draft.text !== draft.savedText) return draft;
+  const source = await request<{ Text: string }>("GET", stackPath(stack, "source")).catch((error) => {
+    if (!hasStatus(error, 404)) throw error;
+  });
+  // The editor ends every line with a line feed.
+  draft.text = draft.savedText = source?.Text.replace(/\r\n?/g, "\n") ?? "";
+  return draft;
+}
+
+addEventListener("beforeunload", (event) => {
+  if (Object.values(drafts).some(({ text, savedText }) => text !== savedText)) event.preventDefault();
+});

@@ -1,0 +1,34 @@
+<!-- @component A plan, or the difference between two revisions. -->
+<script lang="ts">
+  import type { ObjectChange } from "../api/deployments";
+  import Changes from "./Changes.svelte";
+  import Prose from "./Prose.svelte";
+  import Status from "./Status.svelte";
+
+  let { objects }: { objects: ObjectChange[] } = $props();
+
+  const toChange = ({ Path, Old, New }: ObjectChange["Fields"][0]) => ({
+    name: Path.replace(/^TaskTemplate\.(ContainerSpec\.(?!Labels))?|^Mode\.Replicated\./, ""),
+    from: Old ?? undefined,
+    to: New ?? undefined,
+  });
+</script>
+
+<ul class="column">
+  {#each objects as { Kind, Name, Action, Fields, Effect }}
+    <li class="column">
+      <p><Status state={Action} /> <span class="muted">{Kind}</span> <strong>{Name}</strong></p>
+      {#if Effect}<small><Prose text={Effect} /></small>{/if}
+      {#if Fields.length}<Changes changes={Fields.map(toChange)} />{/if}
+    </li>
+  {/each}
+</ul>
+
+<style>
+  ul {
+    gap: 12px;
+  }
+  li {
+    gap: 4px;
+  }
+</style>
