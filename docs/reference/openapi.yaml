@@ -740,6 +740,60 @@ paths:
                 items: {$ref: "#/components/schemas/PayloadUsage"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/history:
+    get:
+      operationId: listServiceRevisions
+      x-served-by: manager
+      summary: List the revisions of a service
+      parameters:
+        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
+      responses:
+        "200":
+          description: The revisions, newest first.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/Revision"}}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/diff:
+    get:
+      operationId: diffServiceRevisions
+      x-served-by: manager
+      summary: Compare two revisions of a service
+      parameters:
+        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
+        - {name: from, in: query, description: The default is the revision before `to`., schema: {type: integer}}
+        - {name: to, in: query, description: The default is the newest revision., schema: {type: integer}}
+      responses:
+        "200":
+          description: The service if it differs. The count is no part of a revision.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/rollback:
+    post:
+      operationId: rollBackService
+      x-served-by: manager
+      summary: Return a service to a revision
+      description: It keeps the number of replicas, and refuses a job.
+      parameters:
+        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
+        - {name: to, in: query, description: The default is the last other revision that succeeded., schema: {type: integer}}
+        - {name: version, in: query, description: Refuses if the spec changed after this version., schema: {type: integer}}
+      responses:
+        "200":
+          description: The rollback has started.
+          content:
+            application/json:
+              schema: {type: object, properties: {Warnings: {description: A list of texts or null.}}}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/services/{id}/canary:
     get:
       operationId: inspectCanary
@@ -1094,9 +1148,18 @@ components:
       description: "`Stack` is null if a diagnostic is an error. `Line` counts from 1, and is null if it is unknown."
       properties:
         Stack: {$ref: "#/components/schemas/StackSpec"}
+        Source: {description: The `Source` for the deployment. It is null if the text holds the value of a secret.}
         Diagnostics:
           type: array
           items: {type: object, properties: {Message: {type: string}, IsError: {type: boolean}, Line: {type: integer}}}
+    Revision:
+      type: object
+      properties:
+        Number: {type: integer, description: Counts from 1.}
+        CreatedAt: {type: string, format: date-time}
+        CreatedBy: {type: string, description: Empty if the managers made the revision.}
+        Outcome: {type: string, enum: [deploying, rolling back, succeeded, failed, rolled back, superseded]}
+        Description: {type: string}
     ObjectChange:
       type: object
       properties:

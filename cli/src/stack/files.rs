@@ -33,7 +33,7 @@ impl FileFlags {
         let project = self.merge(&sources, true)?;
         let stack = project.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
         stack.warnings.iter().for_each(|warning| warn(warning));
-        let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !project.has_inline_secret());
+        let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);
         Ok((stack, single.map(|[Source { text, .. }]| StackSource { text })))
     }
 

@@ -10,6 +10,7 @@ mod deployment;
 mod history;
 mod order;
 mod plan;
+mod service_history;
 
 pub use deployment::*;
 pub use history::{
@@ -17,3 +18,4 @@ pub use history::{
 };
 pub use order::{OrderError, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, diff_services, with_network_names};
+pub use service_history::{diff_service_revisions, restored_spec};

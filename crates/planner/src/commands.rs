@@ -134,16 +134,21 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     updated.previous = Some(std::mem::replace(&mut updated.current, previous));
     updated.updated_at = now;
     updated.rollout = None;
-    updated.canary = None;
     updated.job = next_iteration(&updated, now);
+    start_rollback(&mut updated, "manually requested rollback", now);
+    Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
+}
+
+/// Marks a change of the spec as a rollback. The updater then follows the rollback policy, and never returns to the replaced spec.
+pub fn start_rollback(service: &mut Service, message: &str, now: Timestamp) {
+    service.canary = None;
     // A job has no update status: it runs again with the previous spec.
-    updated.update = updated.job.is_none().then(|| UpdateStatus {
+    service.update = service.job.is_none().then(|| UpdateStatus {
         state: UpdateState::RollbackStarted,
         started_at: Some(now),
         completed_at: None,
-        message: "manually requested rollback".to_owned(),
+        message: message.to_owned(),
     });
-    Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
 }
 
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.

@@ -52,7 +52,7 @@ pub use canary::{
 };
 pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, new_service_with, remove_node, remove_service, rollback_service, set_registry_auth,
-    update_service, update_service_with,
+    start_rollback, update_service, update_service_with,
 };
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::{insert_defaults, normalized};

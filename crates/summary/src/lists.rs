@@ -3,11 +3,12 @@
 use crate::{Kind, NaturalOrder, Page, Parameters, SummaryError};
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_access::{View, resolve::ResolveError};
+use swarm_access::{View, payload_usage, resolve::ResolveError};
 use swarm_state::{Network, Service};
 use swarm_types::{
     Labels, OPTION_ENCRYPTED, PayloadObject, ProxySpec, Timestamp,
     access::{AuditRecord, GrantKind, Right, User, Verdict, stack_of},
+    deploy::PayloadUsage,
     routes::{RouteList, RouteStatus},
 };
 
@@ -20,6 +21,8 @@ pub struct ObjectRow {
     stack: String,
     created_at: Timestamp,
     used_by: Page<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    versions: Option<PayloadUsage>,
     #[serde(flatten)]
     network: Option<NetworkFields>,
 }
@@ -71,6 +74,13 @@ pub fn objects(view: &View, parameters: &Parameters, kind: Kind) -> Result<Page<
             users.entry(id).and_modify(|names| names.push(service.current.spec.name.as_str()));
         }
     }
+    let usage = match kind {
+        Kind::Secret => payload_usage(view, GrantKind::Secret),
+        Kind::Config => payload_usage(view, GrantKind::Config),
+        _ => Vec::new(),
+    };
+    let versions_of =
+        |id| usage.iter().find(|usage| usage.id == id).cloned().unwrap_or(PayloadUsage { current: 1, ..PayloadUsage::default() });
     Ok(page.map(|object| ObjectRow {
         id: object.id.to_owned(),
         name: object.name.to_owned(),
@@ -78,6 +88,7 @@ pub fn objects(view: &View, parameters: &Parameters, kind: Kind) -> Result<Page<
         stack: stack_of(object.labels).filter(|_| view.covers(object.labels)).unwrap_or_default().to_owned(),
         created_at: object.created_at,
         used_by: Page::used_by(users.remove(object.id).unwrap_or_default()),
+        versions: object.network.is_none().then(|| versions_of(object.id)),
         network: object.network.map(describe_network),
     }))
 }

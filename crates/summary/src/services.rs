@@ -44,6 +44,7 @@ pub struct ServiceDetail {
     row: ServiceRow,
     updated_by: String,
     has_previous_spec: bool,
+    canary: Option<swarm_types::deploy::CanaryStatus>,
     command: Vec<String>,
     env: Vec<String>,
     labels: Labels,
@@ -92,7 +93,12 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<Service
     Ok(page.map(|service| ServiceRow::new(inputs, service)))
 }
 
-pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ServiceDetail, SummaryError> {
+/// `traffic` is what the proxies report about the canary of the service.
+pub fn detail(
+    inputs: &Inputs<'_>,
+    parameters: &Parameters,
+    traffic: Option<&[swarm_planner::ProxyReport]>,
+) -> Result<ServiceDetail, SummaryError> {
     let view = inputs.view;
     let service = resolve::service(view, parameters.require("service")?)?;
     let mut template = service.current.spec.task_template.clone();
@@ -104,6 +110,7 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<ServiceDet
         row: ServiceRow::new(inputs, service),
         updated_by: service.updated_by.clone(),
         has_previous_spec: service.previous.is_some(),
+        canary: swarm_planner::canary_status(&view.state, service, inputs.now, traffic),
         command: [container.command, container.args].concat(),
         env: container.env,
         labels: service.current.spec.labels.clone(),

@@ -4,8 +4,13 @@ use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, health:
 use serde::Serialize;
 use std::collections::BTreeMap;
 use swarm_access::{View, resolve::ResolveError, stack_usage};
+use swarm_deploy::{stack_deployment, stack_history};
+use swarm_planner::service_revisions;
 use swarm_state::{Service, State};
-use swarm_types::access::{StackStatus, stack_of};
+use swarm_types::{
+    access::{StackStatus, stack_of},
+    deploy::{Deployment, Outcome, Revision, ServicePhase},
+};
 
 #[derive(Serialize, Default)]
 #[serde(rename_all = "PascalCase")]
@@ -24,6 +29,7 @@ pub struct StackDetail {
     #[serde(flatten)]
     row: StackRow,
     status: StackStatus,
+    deployment: Option<Deployment>,
 }
 
 pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRow>, SummaryError> {
@@ -45,7 +51,19 @@ pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<StackRo
 pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<StackDetail, SummaryError> {
     let name = parameters.require("stack")?;
     let status = find_stack(inputs.view, name)?;
-    Ok(StackDetail { row: StackRow::new(inputs, name, &group_services(inputs.view).remove(name).unwrap_or_default()), status })
+    let mut deployment = stack_deployment(inputs.view, name, None);
+    if let Some(Deployment { outcome, services, .. }) = &mut deployment {
+        services.retain(|service| *outcome != Outcome::Succeeded && service.phase != ServicePhase::Unchanged);
+    }
+    Ok(StackDetail { row: StackRow::new(inputs, name, &group_services(inputs.view).remove(name).unwrap_or_default()), status, deployment })
+}
+
+/// Lists the revisions of a service or a stack, newest first.
+pub fn history(view: &View, parameters: &Parameters) -> Result<Page<Revision>, SummaryError> {
+    Ok(parameters.page(match parameters.service(view)? {
+        Some(service) => service_revisions(&view.state, service).into_iter().map(|revision| revision.api).collect(),
+        None => stack_history(view, parameters.require("stack")?),
+    }))
 }
 
 /// A stack exists while it has an object or a policy.

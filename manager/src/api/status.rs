@@ -176,7 +176,7 @@ pub enum ApiError {
     #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error(transparent)]
-    StackRevision(#[from] RevisionError),
+    Revision(#[from] RevisionError),
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
     Stack { status: StatusCode, message: String },
@@ -339,8 +339,10 @@ impl ApiError {
             Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
             Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::StackRevision(RevisionError::NoHistory(_) | RevisionError::Unknown { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::StackRevision(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::Revision(RevisionError::NoHistory(_) | RevisionError::Unknown { .. } | RevisionError::UnknownOfService { .. }) => {
+                WireFormat::Plain(StatusCode::NOT_FOUND)
+            }
+            Self::Revision(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),

@@ -14,11 +14,11 @@ import { inspect, resolveImage } from "./services";
 
 /** The manager refuses the deployment if the stack has changed since the plan. */
 export async function deployStack(draft: Draft): Promise<Action> {
-  const { name, text, prunes, rollsBackStack } = draft;
-  const { Stack, Diagnostics } = await draft.convert();
+  const { name, prunes, rollsBackStack } = draft;
+  const { Stack, Source, Diagnostics } = await draft.convert();
   if (!Stack) throw new Error(Diagnostics.find(({ IsError }) => IsError)?.Message);
   const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(Stack.Services.map(({ Spec }) => Spec)))];
-  const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source: { Text: text } };
+  const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source };
   const plan = await request<StackPlan>("POST", stackPath(name, "plan"), body);
   return {
     title: `Deploy ${name}`,
@@ -43,7 +43,8 @@ function previewPlan({ Changes, Errors, Warnings }: StackPlan, warnings: string[
 /** Returns the warnings. The `platform` of the file takes precedence over those of the image. */
 async function pinImages(specs: ServiceSpec[]): Promise<string[]> {
   const images = new Map<string, Awaited<ReturnType<typeof resolveImage>>>();
-  for (const spec of specs) {
+  // A service with `build:` keeps the image that it has.
+  for (const spec of specs.filter(({ Labels }) => !Labels?.["swarm.built"])) {
     const { ContainerSpec, Placement } = spec.TaskTemplate;
     const platforms = Placement?.Platforms;
     if (!images.has(ContainerSpec.Image)) images.set(ContainerSpec.Image, await resolveImage(ContainerSpec.Image));

@@ -17,6 +17,7 @@ export interface Diagnostic {
 
 export interface ConvertResponse {
   Stack: { Services: { Spec: ServiceSpec }[] } | null;
+  Source: { Text: string } | null;
   Diagnostics: Diagnostic[];
 }
 

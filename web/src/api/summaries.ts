@@ -262,7 +262,7 @@ export interface NetworkRow extends StackObjectRow {
 }
 
 export interface PayloadRow extends StackObjectRow {
-  /** `Services` has the versions that the listed services run. */
+  /** `Services` has the versions that each service runs. */
   Versions: { Current: number; Services: Record<string, number[] | undefined> };
 }
 

@@ -83,7 +83,10 @@ async function returnToFirstRevision(page, checkAccessibility) {
 async function decideOnCanaries(page, checkAccessibility) {
   await visit(page, "services/blog_web");
   const canary = byRole(page, "region", "Canary");
-  for (const [verb, image] of [["Roll back", /web:1/], ["Promote", /web:2/]]) {
+  for (const [verb, image] of [
+    ["Roll back", /web:1/],
+    ["Promote", /web:2/],
+  ]) {
     await swarm("service update --quiet --canary 1 --image swarm-test/web:2 blog_web");
     await see(canary, /New version\s+1 of 1 task/);
     if (verb === "Promote") await checkAccessibility(page);

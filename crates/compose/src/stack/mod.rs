@@ -33,6 +33,8 @@ pub struct Stack {
     pub secret_sources: BTreeMap<String, SecretSource>,
     /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
+    /// Whether the text of the files holds the value of a secret. It must then not be stored.
+    pub has_inline_secret: bool,
 }
 
 impl Project {
@@ -51,6 +53,7 @@ impl Project {
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
         Ok(Stack {
+            has_inline_secret: self.has_inline_secret(),
             spec: StackSpec { networks, secrets, configs, services },
             external_networks,
             secret_sources: payloads::secret_sources(&context)?,
@@ -58,9 +61,7 @@ impl Project {
         })
     }
 
-    /// Whether the text of a compose file may hold the value of a secret.
-    #[must_use]
-    pub fn has_inline_secret(&self) -> bool {
+    fn has_inline_secret(&self) -> bool {
         let secrets = self.tree.get("secrets").and_then(Value::as_mapping);
         secrets.is_some_and(|secrets| secrets.values().any(|secret| secret.get("content").is_some()))
     }

@@ -12,7 +12,7 @@ use crate::history::{capture_service, count_of, is_same_service, revision_of, wi
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
 use swarm_types::{
-    JobStatus, PayloadId, Timestamp, UpdateState, UpdateStatus, Version,
+    JobStatus, PayloadId, Timestamp, Version,
     deploy::{Outcome, PayloadVersions, ServicePhase},
 };
 
@@ -191,11 +191,10 @@ fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
     }
 }
 
-/// The updater then follows the rollback policy, and never returns to the replaced spec.
 fn mark_rollback(service: &Service, now: Timestamp) -> Change {
-    let message = "rollback of the stack".to_owned();
-    let update = Some(UpdateStatus { state: UpdateState::RollbackStarted, started_at: Some(now), completed_at: None, message });
-    Change::update(Object::Service(Arc::new(Service { update, canary: None, ..service.clone() })))
+    let mut service = service.clone();
+    swarm_planner::start_rollback(&mut service, "rollback of the stack", now);
+    Change::update(Object::Service(Arc::new(service)))
 }
 
 /// Prunes, and makes the deployed versions of secrets and configs current.

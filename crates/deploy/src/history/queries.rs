@@ -24,6 +24,12 @@ pub enum RevisionError {
     NoGoodRevision(String),
     #[error("revision {number} cannot be restored, because a secret or config of service {service} was removed")]
     PayloadRemoved { number: u64, service: String },
+    #[error("service {service} has no revision {number}; `swarm service history {service}` lists them")]
+    UnknownOfService { service: String, number: u64 },
+    #[error("service {0} has no suitable earlier revision; `swarm service history {0}` lists all")]
+    NoEarlierRevision(String),
+    #[error("service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings")]
+    Job(String),
 }
 
 /// Returns the revisions, newest first.

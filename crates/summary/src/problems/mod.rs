@@ -1,6 +1,7 @@
 //! Lists what is wrong now, with causes and advice. A normal start or update is no problem.
 
 mod cluster;
+mod deployment;
 mod service;
 
 use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, lists::route_matches, reasons::to_sentence};
@@ -54,6 +55,9 @@ pub fn list(
     }
     if node.is_none() {
         problems.extend(service::list(inputs, is_match));
+        if service.is_none() {
+            problems.extend(deployment::list(inputs, parameters));
+        }
         let mut messages = BTreeSet::new();
         let faulty = routes.routes.iter().filter(|route| !route.problems.is_empty());
         for route in faulty.filter(|route| route_matches(view, parameters, service, route)) {

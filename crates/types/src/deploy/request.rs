@@ -96,6 +96,8 @@ pub struct ConvertRequest {
 pub struct ConvertResponse {
     /// `None` if a diagnostic is an error.
     pub stack: Option<StackSpec>,
+    /// The [`DeployRequest::source`]. `None` if the text holds the value of a secret.
+    pub source: Option<StackSource>,
     pub diagnostics: Vec<Diagnostic>,
 }
 

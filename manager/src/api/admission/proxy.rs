@@ -12,7 +12,7 @@ use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, S
 type ErrorsByService = BTreeMap<ServiceId, Vec<String>>;
 
 /// Checks a resolved spec. An error that `existing` already has passes, so that every stored service can be scaled.
-pub(super) fn check_service(view: &View, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+pub(in crate::api) fn check_service(view: &View, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
     let id = existing.map_or(ServiceId::from_random([0; 16]), |service| service.id);
     list_new_errors(view, &view.state, &[(id, spec)], &BTreeSet::new()).remove(&id).map_or(Ok(()), |errors| Err(ApiError::Routes(errors)))
 }

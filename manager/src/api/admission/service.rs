@@ -321,7 +321,7 @@ fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&Serv
     Ok(Some(admission))
 }
 
-fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
+pub(in crate::api) fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
     let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
     Some((image.domain, image.path))
 }

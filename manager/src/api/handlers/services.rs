@@ -84,7 +84,10 @@ struct UpdateResponse {
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
-    let (id, warning) = admit::<UpdateService>(context, request).await?;
+    respond_to_update(context, request, admit::<UpdateService>(context, request).await?)
+}
+
+pub(super) fn respond_to_update(context: &Context, request: &ApiRequest, (id, warning): (ServiceId, Option<String>)) -> ApiResult {
     json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()) })
 }
 

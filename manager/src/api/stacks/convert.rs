@@ -20,7 +20,7 @@ use swarm_routing::check_route_labels;
 use swarm_types::{
     ServiceSpec,
     access::stack_of,
-    deploy::{ConvertRequest, ConvertResponse, ObjectKind},
+    deploy::{ConvertRequest, ConvertResponse, ObjectKind, StackSource},
 };
 use tokio::time::Instant;
 
@@ -55,7 +55,8 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         is_late: &|| Instant::now() > deadline,
     };
     let (stack, diagnostics) = upload.convert();
-    ConvertResponse { stack: stack.map(|stack| stack.spec), diagnostics }
+    let source = stack.as_ref().filter(|stack| !stack.has_inline_secret).map(|_| StackSource { text: request.text.clone() });
+    ConvertResponse { source, stack: stack.map(|stack| stack.spec), diagnostics }
 }
 
 /// Finds the errors that depend on no other object. The plan finds the others.

@@ -33,7 +33,7 @@ pub(in crate::api) fn source(_: &Context, request: &ApiRequest, view: &View) -> 
     json(StatusCode::OK, stack_source(view, &request.target).ok_or_else(|| not_found("file of stack", request))?)
 }
 
-pub(super) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
+pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResult<Option<u64>> {
     let text = Some(request.query.get(name)).filter(|text| !text.is_empty());
     text.map(|text| text.parse().map_err(|_| ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))))
         .transpose()

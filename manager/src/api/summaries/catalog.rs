@@ -39,7 +39,11 @@ pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snaps
         "stacks" => encode(stacks::list(inputs, parameters)?),
         "stack" => encode(stacks::detail(inputs, parameters)?),
         "services" => encode(services::list(inputs, parameters)?),
-        "service" => encode(services::detail(inputs, parameters)?),
+        "service" => {
+            let traffic = parameters.service(view)?.and_then(|service| context.usage.canary_traffic(&view.state, service));
+            encode(services::detail(inputs, parameters, traffic.as_deref())?)
+        }
+        "history" => encode(stacks::history(view, parameters)?),
         "slots" => encode(tasks::slots(inputs, parameters)?),
         "task" => encode(tasks::detail(inputs, parameters)?),
         "nodes" => encode(nodes::list(inputs, parameters)?),

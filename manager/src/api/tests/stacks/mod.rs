@@ -6,6 +6,7 @@ mod policies;
 mod quotas;
 mod routes;
 mod rules;
+mod service_history;
 mod updates;
 mod versions;
 

@@ -1,0 +1,55 @@
+//! Compares the revisions of a service, and prepares the return to one.
+
+use crate::{history::RevisionError, plan::diff_services};
+use std::sync::Arc;
+use swarm_access::View;
+use swarm_planner::{is_same_revision, service_revisions};
+use swarm_state::{Service, ServiceRevision, State, StoredSpec};
+use swarm_types::deploy::{ObjectChange, Outcome};
+
+/// `to` defaults to the newest revision, and `from` to the one before `to`.
+pub fn diff_service_revisions(
+    view: &View,
+    service: &Service,
+    from: Option<u64>,
+    to: Option<u64>,
+) -> Result<Vec<ObjectChange>, RevisionError> {
+    let revisions = service_revisions(&view.state, service);
+    let to = find_revision(service, &revisions, to, |_| true)?;
+    let from = find_revision(service, &revisions, from, |revision| revision.api.number < to.api.number)?;
+    let [old, new] = [from, to].map(|revision| with_current_count(service, revision));
+    let fields = diff_services(view, (&old.spec, &old.payload_versions), (&new.spec, &new.payload_versions));
+    let change = ObjectChange { name: new.spec.name.clone(), id: service.id.to_string(), fields, ..ObjectChange::default() };
+    Ok(if change.fields.is_empty() { Vec::new() } else { vec![change] })
+}
+
+/// Returns the spec of a revision with the current count. The default is the last revision that succeeded and differs from the current one.
+pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> Result<StoredSpec, RevisionError> {
+    if service.job.is_some() {
+        return Err(RevisionError::Job(service.current.spec.name.clone()));
+    }
+    let revisions = service_revisions(state, service);
+    let is_default =
+        |other: &ServiceRevision| other.api.outcome == Outcome::Succeeded && !is_same_revision(&other.stored, &service.current);
+    Ok(with_current_count(service, find_revision(service, &revisions, number, is_default)?))
+}
+
+fn find_revision<'a>(
+    service: &Service,
+    revisions: &'a [ServiceRevision],
+    number: Option<u64>,
+    is_default: impl Fn(&ServiceRevision) -> bool,
+) -> Result<&'a ServiceRevision, RevisionError> {
+    let found = revisions.iter().find(|revision| number.map_or_else(|| is_default(revision), |number| revision.api.number == number));
+    let service = service.current.spec.name.clone();
+    found.ok_or(match number {
+        Some(number) => RevisionError::UnknownOfService { service, number },
+        None => RevisionError::NoEarlierRevision(service),
+    })
+}
+
+fn with_current_count(service: &Service, revision: &ServiceRevision) -> StoredSpec {
+    let mut stored = revision.stored.clone();
+    Arc::make_mut(&mut stored.spec).mode.replicated.clone_from(&service.current.spec.mode.replicated);
+    stored
+}
