@@ -26,6 +26,10 @@ pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>
         }
         changes.extend(hidden.into_iter().map(|path| FieldChange { path, old: Some(REDACTED.to_owned()), new: Some(REDACTED.to_owned()) }));
     }
+    // This label only repeats the tag.
+    if changes.iter().any(|change| change.path == "TaskTemplate.ContainerSpec.Image") {
+        changes.retain(|change| change.path != "Labels.com.docker.stack.image");
+    }
     let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
     changes.extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
     changes

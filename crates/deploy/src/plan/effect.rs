@@ -1,12 +1,14 @@
 //! Says what a change of a service does to its tasks, and why.
 
 use super::diff::diff_services;
+use crate::needs_retry;
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_planner::{is_desired, is_up_to_date, replicas};
+use swarm_planner::{canary_policy, is_desired, is_up_to_date, replicas};
 use swarm_state::{Service, State};
 use swarm_types::{
-    ServiceSpec,
+    Extensions, ROUTE_LABEL, ServiceSpec,
+    access::API_LABEL,
     deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions},
 };
 
@@ -30,7 +32,8 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
     };
     let change = ObjectChange { id: old.id.to_string(), action: ObjectAction::Update, ..change };
     if old.spec_version == new.spec_version {
-        return None;
+        let effect = if old.job.is_some() { "runs the job again, because it has failed" } else { "tries again, because tasks have failed" };
+        return needs_retry(before, old).then(|| ObjectChange { effect: effect.to_owned(), ..change });
     }
     let fields = diff_from(&old.current.spec, &old.current.payload_versions);
     Some(ObjectChange { effect: describe_update(&after.state, old, new, &fields), fields, ..change })
@@ -64,7 +67,7 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
     if new.job != old.job {
         return format!("runs the job again, because {}", explain(fields).as_deref().unwrap_or("its spec changes"));
     }
-    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !is_up_to_date(state, task));
+    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
     let mut outdated = tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64;
     let mut effects = Vec::new();
     if new.current.spec.mode.replicated.is_some() {
@@ -73,9 +76,14 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
         effects.extend((from != to).then(|| format!("{} {}", if from < to { "adds" } else { "stops" }, count_tasks(from.abs_diff(to)))));
     }
     let reason = explain(fields).unwrap_or_else(|| "an earlier update is unfinished".to_owned());
-    effects.push(match outdated {
-        0 => "replaces no task".to_owned(),
-        _ => format!("replaces {}, because {reason}", count_tasks(outdated)),
+    let reloads = old.current.payload_versions != new.current.payload_versions
+        && Extensions::parse(&new.current.spec.labels).0.reload_signal.is_some();
+    let replacement = format!("replaces {}, because {reason}", count_tasks(outdated));
+    effects.push(match (outdated, canary_policy(new)) {
+        (0, _) if reloads => format!("reloads the files of its tasks in place, because {reason}"),
+        (0, _) => "replaces no task".to_owned(),
+        (_, Some(canary)) => format!("runs a canary of {} and after its promotion {replacement}", count_tasks(canary.count)),
+        (_, None) => replacement,
     });
     effects.join(" and ")
 }
@@ -87,7 +95,7 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
             ("SecretVersions", name) => format!("secret {name}"),
             ("ConfigVersions", name) => format!("config {name}"),
             ("EndpointSpec", _) => "the endpoint".to_owned(),
-            ("Labels", label @ (swarm_types::access::API_LABEL | swarm_types::ROUTE_LABEL)) => format!("the label {label}"),
+            ("Labels", label @ (API_LABEL | ROUTE_LABEL)) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Image") => "the image".to_owned(),
             ("TaskTemplate", "ContainerSpec.Env") => "the environment".to_owned(),
             ("TaskTemplate", path) => format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?),

@@ -39,7 +39,11 @@ pub(in crate::api) async fn plan(context: &Context, request: &ApiRequest, view: 
     let request = request.clone();
     let own_view = view.clone();
     run_in_turn(context, &view.principal, move |context, _| {
-        json(StatusCode::OK, &dry_run(context, &own_view, &request.target, &request.json()?).plan)
+        let mut plan = dry_run(context, &own_view, &request.target, &request.json()?).plan;
+        if own_view.state.stacks().named(&request.target).is_some_and(|stack| !stack.deployment.outcome.is_final()) {
+            plan.warnings.push("a deployment of this stack is running; the plan starts from the steps that it has taken".to_owned());
+        }
+        json(StatusCode::OK, &plan)
     })
     .await?
 }

@@ -2,6 +2,8 @@
 
 mod canary;
 mod deployments;
+mod plan_properties;
+mod plans;
 mod policies;
 mod quotas;
 mod routes;

@@ -3,7 +3,7 @@
 use super::*;
 use swarm_routing::{Middleware, Route};
 
-async fn shop_with_proxy() -> (World, Client) {
+pub(super) async fn shop_with_proxy() -> (World, Client) {
     let (world, deployer) = shop().await;
     let (_, swarm) = world.get("/swarm").await;
     let spec = with(swarm["Spec"].clone(), "/Proxy/Enabled", json!(true));
