@@ -32,7 +32,7 @@ async fn a_canary_gets_its_share_of_new_clients_and_keeps_its_sessions() {
         responses.push(fetch(&proxy, POST).await);
     }
     assert_eq!(["task: 1", "task: 2", "task: 3"].map(|task| responses.iter().filter(|text| text.contains(task)).count()), [9, 9, 2]);
-    let cookie = responses[0].lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next()).unwrap();
+    let cookie = responses[0].lines().find_map(|line| line.strip_prefix("Set-Cookie: ")?.split(';').next()).unwrap();
     set_canary(&mut proxy, 1, 1).await;
     assert_has(&fetch(&proxy, &get_with(&format!("Cookie: {cookie}"))).await, &["task: 3"]);
     assert_eq!(read_counts(&mut proxy).await, [(3, 0), (18, 0)]);
