@@ -26,6 +26,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the agent shows the containers of either engine as tasks", containers_are_tasks),
     ("the manager reaches the containers of either engine", remote_access_reaches_both_engines),
     ("a container that connects later resolves names on either engine", later_connections_resolve_names),
+    ("a starting task is checked quickly, and keeps its retries", a_starting_task_is_checked_quickly),
     ("nothing is left on either engine", nothing_is_left),
     ("volumes, disk usage and pruning", |cluster| crate::compatibility::swarm_cli::host_commands(cluster, 2)),
 ];
@@ -172,4 +173,15 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// The first check fails, and would use up the only retry outside a start period.
+fn a_starting_task_is_checked_quickly(cluster: &Cluster) -> Result<()> {
+    let check = json!({"Test": ["CMD-SHELL", "! mkdir /tmp/checked"], "Interval": 60_000_000_000_u64, "Retries": 1});
+    let task = json!({"ContainerSpec": {"Image": WEB_1, "Healthcheck": check}, "Placement": {"Constraints": ["node.role==worker"]}});
+    create_service(cluster, 1, &json!({"Name": "quick", "TaskTemplate": task}))?;
+    cluster.wait_running("quick", 1, LONG_TIMEOUT)?;
+    let tasks = cluster.tasks("quick")?;
+    ensure!(tasks.len() == 1 && tasks[0]["Spec"]["ContainerSpec"]["Healthcheck"] == check, "{tasks:?}");
+    remove_service(cluster, 1, "quick")
 }
