@@ -50,6 +50,45 @@ paths:
         "400":
           $ref: "#/components/responses/Error"
           description: The scope is unknown.
+  /swarm/build:
+    post:
+      operationId: buildImage
+      x-served-by: agent
+      summary: Build an image on this manager and pin it
+      description: The API port serves it to the admins of the cluster. Closing the connection cancels the build.
+      parameters:
+        - name: images
+          in: query
+          description: The tags of the image, with commas and without a registry.
+          schema: {type: string}
+      requestBody:
+        description: >-
+          One line of JSON, followed by the context as a tar archive. All keys are optional: `Dockerfile` (a path in the archive), `Args`,
+          `Labels`, `Target`, `Network`, `Platform`, `ExtraHosts`, `CacheFrom`, `NoCache`, `Pull`, `Secrets` (base64 by id), and `Logins`
+          (a `Username` and a `Secret` in base64, by the domain of a registry).
+        content:
+          application/octet-stream:
+            schema: {type: string, format: binary}
+      responses:
+        "200":
+          description: One object per line, each with one key. The last has `Built` or `Error`.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Log: {type: string}
+                  Warning: {type: string}
+                  Error: {type: string}
+                  Built:
+                    type: object
+                    properties:
+                      Digest: {type: string, description: A service names the image as `TAG@DIGEST`.}
+                      Platform: {type: object, description: Has `Architecture` and `OS`.}
+        "204": {description: The request has no tags. The client may build here.}
+        "400": {$ref: "#/components/responses/Error"}
+        "403": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/login:
     post:
       operationId: login

@@ -4,7 +4,7 @@ use super::{
     backends::{engine::Engine, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
-    host::{HostApi, ImagePinning},
+    host::{HostApi, ImagePinning, build_image},
     http::{
         body,
         connection::serve_connection,
@@ -172,6 +172,10 @@ impl Gateway {
             Handler::Leave => host.leave(&target.query).await,
             Handler::Unlock => host.unlock(request).await,
             Handler::Distribution => pinning.distribution(request, target, name).await,
+            Handler::Build => {
+                manager.require_manager()?;
+                build_image(node.images.clone(), request, target).await
+            }
             Handler::UpdateService => pinning.update_service(request, target, caller).await,
             Handler::ListNetworks => networks.list(&target.at("/networks").with_query(&target.query), caller).await,
             Handler::Network => networks.inspect_or_remove(request, target, caller).await,

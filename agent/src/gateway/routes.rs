@@ -146,6 +146,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/containers/{path}/start", HOST, Deploy, StartContainer),
     route("POST", "/containers/{path}/restart", HOST, Deploy, StartContainer),
     // Images.
+    route("POST", "/swarm/build", ALL, Admin, Build),
     route("GET", "/distribution/{path}/json", ALL, Deploy, Distribution),
     route("POST", "/auth", NODE, Deploy, Engine),
     route("GET", "/images/json", HOST_NODE, Read, Engine),
@@ -173,6 +174,7 @@ const ROUTES: &[Route] = &[
     route("*", "/_ping", ALL, Admin, Reject),
     route("*", "/info", ALL, Admin, Reject),
     route("*", "/events", ALL, Admin, Reject),
+    route("*", "/swarm/build", ALL, Admin, Reject),
     route("*", "/swarm/doctor", ALL, Admin, Reject),
     route("*", "/swarm/init", ALL, Admin, Reject),
     route("*", "/swarm/join", ALL, Admin, Reject),
@@ -236,6 +238,7 @@ pub(super) enum Handler {
     Leave,
     Unlock,
     Distribution,
+    Build,
     UpdateService,
     ListNetworks,
     Network,

@@ -5,19 +5,21 @@ use crate::backend::{self, BackendError, BufferedResponse, Endpoint};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{Method, Request, StatusCode, header};
-use http_body_util::Full;
-use hyper::body::Incoming;
+use http_body_util::{Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 use swarm_protocol::images::ImageList;
 use swarm_types::Timestamp;
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{io::AsyncRead, sync::mpsc, time::timeout};
+use tokio_util::io::ReaderStream;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The classic store writes the whole archive to disk before it responds to a save. It unpacks all layers before it completes a load.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1800);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const CONTEXT_CHUNK_BYTES: usize = 256 << 10;
 const CONCURRENT_INSPECTIONS_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -135,7 +137,18 @@ impl ImageEngine {
     async fn get_stream(&self, path: &str) -> Result<Incoming, ImageError> {
         let request = Request::get(path).header(header::HOST, "docker").body(Full::<Bytes>::default());
         let response = timeout(ARCHIVE_TIMEOUT, backend::send(&self.0, request.expect("the path is valid"))).await;
-        let response = response.map_err(|_| self.timed_out())??;
+        self.stream_of(response.map_err(|_| self.timed_out())??).await
+    }
+
+    /// Has no time limit, because the engine responds only after the client has sent the whole context.
+    pub(super) async fn build(&self, query: &str, context: impl AsyncRead + Send + 'static) -> Result<Incoming, ImageError> {
+        let body = StreamBody::new(ReaderStream::with_capacity(context, CONTEXT_CHUNK_BYTES).map_ok(Frame::data));
+        let request = Request::post(format!("/build?{query}")).header(header::HOST, "docker");
+        let request = request.header(header::CONTENT_TYPE, "application/x-tar").body(body).map_err(std::io::Error::other)?;
+        self.stream_of(backend::send(&self.0, request).await?).await
+    }
+
+    async fn stream_of(&self, response: http::Response<Incoming>) -> Result<Incoming, ImageError> {
         if response.status().is_success() {
             return Ok(response.into_body());
         }

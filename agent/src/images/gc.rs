@@ -29,7 +29,7 @@ impl Images {
         }
     }
 
-    /// Drops the images of services, of their previous specs and of running tasks.
+    /// Drops the images of services, of their revisions and of running tasks.
     pub(crate) async fn without_needed(&self, mut names: BTreeSet<ImageName>) -> Result<BTreeSet<ImageName>, ImageError> {
         let needed = self.managers()?.needed(&names.iter().map(ImageName::to_string).collect()).await?;
         names.retain(|name| !needed.contains(&name.to_string()));

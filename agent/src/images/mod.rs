@@ -10,6 +10,7 @@
 //! - Temporary files have no names, so a crash leaves none behind.
 
 mod archive;
+mod build;
 mod config;
 mod engine;
 mod error;

@@ -151,26 +151,30 @@ impl Images {
     /// Makes the engine keep the image under the digest of its config, so that it outlives the next build under its name.
     pub(super) async fn pin_here(&self, query: &ImageQuery) -> Result<ImageManifest, ImageError> {
         let image = self.find_image(query).await?.ok_or_else(|| ImageError::Missing(query.name.to_string()))?;
+        self.pin_image(&image, &query.name).await
+    }
+
+    pub(super) async fn pin_image(&self, image: &EngineImage, name: &ImageName) -> Result<ImageManifest, ImageError> {
         let manifest = self.describe(&image.id).await?;
-        let pinned = ImageConfig::parse(manifest.clone())?.pinned_name(&query.name);
+        let pinned = ImageConfig::parse(manifest.clone())?.pinned_name(name);
         let tag = pinned.agent_tag();
-        match (needs_agent_tag(&image, &pinned), image.tags().any(|present| *present == tag)) {
+        match (needs_agent_tag(image, &pinned), image.tags().any(|present| *present == tag)) {
             (true, false) => self.engine.tag(&image.id, &tag).await?,
             // The operator has given the tag back to an earlier build.
-            (false, true) if query.name.digest().is_none() => self.engine.remove(&tag).await?,
+            (false, true) if name.digest().is_none() => self.engine.remove(&tag).await?,
             _ => {}
         }
-        if !needs_agent_tag(&image, &pinned) {
+        if !needs_agent_tag(image, &pinned) {
             let kept = async {
-                self.tag_times.record_pin(pinned, &image).await?;
+                self.tag_times.record_pin(pinned, image).await?;
                 // Some builders report no event when they move a tag.
                 self.tag_times.ensure_pins_are_tagged(&self.engine).await
             };
             if let Err(error) = kept.await {
-                tracing::warn!(image = %query.name, error = %chain(&error), "could not protect the pinned builds from a prune");
+                tracing::warn!(image = %name, error = %chain(&error), "could not protect the pinned builds from a prune");
             }
         }
-        image.diff_ids().for_each(|diff_id| cache(&self.outgoing.offered_layers, &format!("{} {diff_id}", query.name), image.id.clone()));
+        image.diff_ids().for_each(|diff_id| cache(&self.outgoing.offered_layers, &format!("{name} {diff_id}"), image.id.clone()));
         Ok(manifest)
     }
 

@@ -251,7 +251,8 @@ mod tests {
                 let daemon = operation["x-served-by"].as_str();
                 assert!(matches!(daemon, Some("agent" | "manager")), "{method} {path} has x-served-by {daemon:?}");
                 // The agent serves the doctor, and asks the manager at the same path for the findings of the cluster.
-                if daemon == Some("manager") || path == "/swarm/doctor" {
+                // The API port passes a build to the agent.
+                if daemon == Some("manager") || path == "/swarm/doctor" || path == "/swarm/build" {
                     documented.insert(format!("{} {path}", method.to_uppercase()));
                 }
             }

@@ -1,5 +1,6 @@
 //! Serves the requests that combine this host's engine with its membership in the cluster.
 
+mod build;
 mod doctor;
 mod engine_swarm;
 mod events;
@@ -7,6 +8,7 @@ mod image_pinning;
 mod info;
 mod membership;
 
+pub(super) use build::build_image;
 pub(super) use image_pinning::ImagePinning;
 
 use super::{

@@ -3,7 +3,7 @@
 use super::{
     authentication::LOGIN_ACTION,
     browser::session::{self, SESSION_PATH},
-    containers::{describe, distribution, exec, relay, terminal},
+    containers::{build, describe, distribution, exec, relay, terminal},
     request::PortRequest,
     system, watch,
 };
@@ -36,6 +36,7 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("GET", "/exec/{id}/ws", "task.exec", Right::Exec, |call| terminal::start(call).boxed()),
     route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed()),
     route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed()),
+    route("POST", "/swarm/build", "image.build", Right::Cluster, |call| build::build_image(call).boxed()),
     route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed()),
     route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed()),
 ];

@@ -154,13 +154,17 @@ impl NodeStreams {
     }
 }
 
-/// Keeps the images of services, of their previous specs, and of tasks that have not ended.
+/// Keeps the images of services, of their previous specs, of all revisions, and of tasks that have not ended.
 pub(super) fn retain_needed(state: &State, names: &mut BTreeSet<String>) {
     let of_services = state.services().flat_map(|service| std::iter::once(&service.current).chain(&service.previous));
     let of_tasks = state.tasks().filter(|task| !task.status.state.is_terminal()).map(|task| task.spec);
     let specs: BTreeSet<_> = of_services.map(|stored| stored.template).chain(of_tasks).collect();
     let images = specs.into_iter().filter_map(|id| Some(state.spec(id)?.template.container_spec.as_ref()?.image.as_str()));
-    let images: BTreeSet<_> = images.collect();
+    let of_history =
+        state.services().flat_map(|service| state.former_revisions(service.id)).map(|revision| &revision.stored.spec.task_template);
+    let of_stacks = state.stacks().revisions().flat_map(|revision| &revision.services).map(|service| &service.spec.task_template);
+    let of_revisions = of_history.chain(of_stacks).filter_map(|task| Some(task.container_spec.as_ref()?.image.as_str()));
+    let images: BTreeSet<_> = images.chain(of_revisions).collect();
     let needed: BTreeSet<_> = images.iter().filter_map(|image| ImageName::parse(image)).map(String::from).collect();
     // A spec may also hold an id, or the start of one.
     let has_id = |hex: &str| images.iter().any(|image| hex.starts_with(image.trim_start_matches("sha256:")));

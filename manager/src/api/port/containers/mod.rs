@@ -3,8 +3,9 @@
 //! Invariants:
 //! - A name resolves only among the tasks that the client sees, and a request reaches only the node of that task.
 //! - The manager builds each request to a node anew, and sends it alone on its stream.
-//! - An exec or a copy has its audit record before the node receives it.
+//! - An exec, a copy or a build has its audit record before the node receives it.
 
+pub(super) mod build;
 pub(super) mod describe;
 pub(super) mod distribution;
 pub(super) mod exec;

@@ -74,6 +74,7 @@ const EXPECTATIONS: &str = "
     GET /exec/{id}/ws operator 404 404
     POST /exec/{id}/resize operator 404 404
     GET /exec/{id}/json operator 404 404
+    POST /swarm/build root 503 403
     POST /auth deployer 503 503
     GET /distribution/{name}/json deployer 503 503
     GET /services viewer 200 200

@@ -1,0 +1,104 @@
+//! Serves the gRPC calls with which BuildKit asks its client for credentials and secrets.
+//!
+//! BuildKit ignores the credentials in the headers of a build. Without a session it fails at each registry that asks for authentication.
+
+use super::protobuf::{encode_field, text_field};
+use crate::{
+    backend::{self, Endpoint},
+    images::ImageError,
+};
+use bytes::Bytes;
+use futures_util::stream;
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Empty, Limited, StreamBody};
+use hyper::{
+    body::{Body, Frame, Incoming},
+    server::conn::http2,
+    service::service_fn,
+};
+use hyper_util::rt::TokioExecutor;
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use swarm_types::deploy::BuildRequest;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+const CHECK_HEALTH: &str = "/grpc.health.v1.Health/Check";
+const GET_CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
+const GET_SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
+
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+/// A call holds a host name or an id.
+const CALL_BYTES_MAX: usize = 64 << 10;
+/// A flag for compression and the length precede each message.
+const PREFIX_BYTES: usize = 5;
+/// The health status `SERVING`.
+const SERVING: [u8; 2] = [0x08, 1];
+
+#[derive(Clone, Copy)]
+enum GrpcStatus {
+    Ok = 0,
+    NotFound = 5,
+    /// BuildKit then fetches the tokens of registries itself.
+    Unimplemented = 12,
+}
+
+/// The session lasts until the handle is dropped.
+pub(super) async fn open(engine: &Endpoint, id: &str, build: BuildRequest) -> Result<AbortOnDropHandle<()>, ImageError> {
+    let mut request = Request::post("/session")
+        .header(header::HOST, "docker")
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, "h2c")
+        .header("x-docker-expose-session-uuid", id);
+    for method in [CHECK_HEALTH, GET_CREDENTIALS, GET_SECRET] {
+        request = request.header("x-docker-expose-session-grpc-method", method);
+    }
+    let request = request.body(Empty::<Bytes>::new()).expect("the parts are valid");
+    let response = timeout(OPEN_TIMEOUT, backend::send(engine, request)).await.map_err(io::Error::from)??;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(ImageError::Engine(format!("the engine refuses a BuildKit session with status {}", response.status())));
+    }
+    let connection = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
+    let build = Arc::new(build);
+    let service = service_fn(move |call| serve_call(call, Arc::clone(&build)));
+    let served = http2::Builder::new(TokioExecutor::new()).serve_connection(connection, service);
+    Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        if let Err(error) = served.await {
+            // The build reports the failure if it needs the session.
+            tracing::debug!(%error, "the session of a build broke");
+        }
+    })))
+}
+
+async fn serve_call(
+    call: Request<Incoming>,
+    build: Arc<BuildRequest>,
+) -> io::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
+    let (head, body) = call.into_parts();
+    let body = Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
+    let result = respond(head.uri.path(), &text_field(body.get(PREFIX_BYTES..).unwrap_or_default(), 1), &build);
+    let mut frames = Vec::new();
+    if let Ok(message) = &result {
+        let length = u32::try_from(message.len()).map_err(io::Error::other)?;
+        frames.push(Ok(Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())));
+    }
+    let status = result.err().unwrap_or(GrpcStatus::Ok) as u16;
+    frames.push(Ok(Frame::trailers(HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]))));
+    Response::builder()
+        .header(header::CONTENT_TYPE, "application/grpc")
+        .body(StreamBody::new(stream::iter(frames)))
+        .map_err(io::Error::other)
+}
+
+fn respond(method: &str, name: &str, build: &BuildRequest) -> Result<Vec<u8>, GrpcStatus> {
+    match method {
+        CHECK_HEALTH => Ok(SERVING.into()),
+        GET_CREDENTIALS => {
+            // The host of the default registry is a subdomain of its name.
+            let domain = if name.ends_with(".docker.io") { "docker.io" } else { name };
+            let login = build.logins.get(domain).cloned().unwrap_or_default();
+            Ok([encode_field(1, login.username.as_bytes()), encode_field(2, login.secret.bytes())].concat())
+        }
+        GET_SECRET => build.secrets.get(name).map(|secret| encode_field(1, secret.bytes())).ok_or(GrpcStatus::NotFound),
+        _ => Err(GrpcStatus::Unimplemented),
+    }
+}
