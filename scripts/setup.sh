@@ -41,6 +41,8 @@ git git
 age age
 jq jq
 socat socat
+ssh openssh-client
+dropbear dropbear-bin
 pebble pebble
 zstd zstd
 "

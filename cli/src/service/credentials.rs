@@ -2,8 +2,11 @@
 
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
+use crate::output::warn;
 use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::deploy::BuildLogin;
 use swarm_types::{RegistryAuth, validate::ImageReference};
 
 /// The key of Docker Hub in `config.json`.
@@ -15,6 +18,27 @@ pub(crate) fn for_image(image: &str, cli: &Cli) -> CliResult<Option<RegistryAuth
     let Ok(image) = ImageReference::parse(image) else { return Ok(None) };
     let server = if image.domain == "docker.io" { DOCKER_HUB } else { &image.domain };
     Ok(for_server(server, &cli.config.other)?.map(|json| RegistryAuth::of_json(&json)))
+}
+
+/// Returns the credentials for the default registry and for those that a build names. A failed helper causes only a warning, because most
+/// base images are public.
+pub(crate) fn for_build(is_named: impl Fn(&str) -> bool, cli: &Cli) -> BTreeMap<String, BuildLogin> {
+    let sections = ["auths", "credHelpers"].into_iter().filter_map(|section| cli.config.other.get(section)?.as_object());
+    let mut logins = BTreeMap::new();
+    for server in BTreeSet::from_iter(sections.flat_map(serde_json::Map::keys)) {
+        let host = server.rsplit("://").next().and_then(|rest| rest.split('/').next()).filter(|host| is_named(host));
+        let Some(domain) = (server == DOCKER_HUB).then_some("docker.io").or(host) else { continue };
+        match for_server(server, &cli.config.other) {
+            Ok(Some(login)) => {
+                let text = |key: &str| login[key].as_str().map(str::to_owned);
+                let secret = text("identitytoken").or(text("password")).unwrap_or_default().into_bytes().into();
+                logins.insert(domain.to_owned(), BuildLogin { username: text("username").unwrap_or_default(), secret });
+            }
+            Ok(None) => {}
+            Err(error) => warn(&format!("Building without the credentials for {domain}: {error}")),
+        }
+    }
+    logins
 }
 
 /// Returns the credentials as the Engine API's JSON.

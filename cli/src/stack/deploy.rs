@@ -65,10 +65,10 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
     let request = match &args.plan {
         Some(_) if args.request.conflicts_with_plan() => {
-            return Err(CliError::flags("--plan cannot be combined with --compose-file, --profile, --prune or --resolve-image"));
+            return Err(CliError::flags("--plan cannot be combined with --build, --compose-file, --profile, --prune or --resolve-image"));
         }
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,
-        None => args.request.prepare(name, cli).await?.request,
+        None => args.request.prepare(name, args.wait.quiet.unwrap_or_default(), cli).await?.request,
     };
     let request =
         DeployRequest { rollback: args.rollback.unwrap_or_default(), timeout_seconds: args.timeout.unwrap_or_default(), ..request };

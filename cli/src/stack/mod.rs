@@ -1,5 +1,6 @@
 //! The `stack` commands. A stack is the set of services, networks, secrets and configs that share a namespace label.
 
+mod build;
 mod check;
 mod deploy;
 mod endpoint;

@@ -42,7 +42,7 @@ fn parse_format(text: &str) -> Result<PlanFormat, &'static str> {
 }
 
 pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
-    let prepared = args.request.prepare(name, cli).await?;
+    let prepared = args.request.prepare(name, false, cli).await?;
     let plan: StackPlan = endpoint::post(name, "plan", &prepared.request, cli).await?;
     match args.format.unwrap_or(PlanFormat::Text) {
         PlanFormat::Text => print_text(&plan, name)?,

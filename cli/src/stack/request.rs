@@ -1,5 +1,6 @@
 //! Turns compose files into the request that `stack plan` and `stack deploy` share.
 
+use super::build;
 use super::files::FileFlags;
 use super::images::{self, Credentials, ResolveImage};
 use crate::cli::Cli;
@@ -7,12 +8,15 @@ use crate::command_line::values;
 use crate::error::CliResult;
 use std::collections::BTreeMap;
 use swarm_compose::SecretSource;
-use swarm_types::deploy::{DeployRequest, StackSpec};
+use swarm_types::deploy::{BUILT_LABEL, DeployRequest, StackSpec};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct RequestFlags {
     #[command(flatten)]
     files: FileFlags,
+    /// Build the services with a build section on the manager
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    build: Option<bool>,
     /// Prune services that are no longer referenced
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     prune: Option<bool>,
@@ -30,11 +34,16 @@ pub(super) struct PreparedRequest {
 }
 
 impl RequestFlags {
-    /// Loads the files and pins the images.
-    pub(super) async fn prepare(&self, name: &str, cli: &Cli) -> CliResult<PreparedRequest> {
+    /// Loads the files, and builds or pins the images.
+    pub(super) async fn prepare(&self, name: &str, is_quiet: bool, cli: &Cli) -> CliResult<PreparedRequest> {
         let (mut stack, source) = self.files.load_stack(name)?;
+        if self.build.unwrap_or_default() {
+            build::build_images(&mut stack, is_quiet, cli).await?;
+        } else {
+            build::keep_deployed_images(&mut stack, name, cli).await?;
+        }
         let credentials = self.read_credentials(&stack.spec, cli)?;
-        let specs = stack.spec.services.iter_mut().map(|service| &mut service.spec);
+        let specs = stack.spec.services.iter_mut().map(|service| &mut service.spec).filter(|spec| !spec.labels.contains_key(BUILT_LABEL));
         images::pin_all(specs, name, self.resolve_image.unwrap_or(ResolveImage::Always), &credentials, cli).await?;
         let request = DeployRequest {
             stack: stack.spec,
@@ -52,6 +61,6 @@ impl RequestFlags {
 
     /// Whether a flag sets something that a saved plan holds.
     pub(super) fn conflicts_with_plan(&self) -> bool {
-        !self.files.is_empty() || self.prune.is_some() || self.resolve_image.is_some()
+        !self.files.is_empty() || self.build.is_some() || self.prune.is_some() || self.resolve_image.is_some()
     }
 }

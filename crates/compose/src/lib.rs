@@ -33,6 +33,6 @@ pub use interpolate::Lookup;
 pub use load::{Source, load};
 pub use options::{LoadOptions, ReadFile};
 pub use project::{Project, clean_path};
-pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, Stack};
+pub use stack::{Build, Dockerfile, IMAGE_LABEL, NAMESPACE_LABEL, SecretSource, ServiceBuild, Stack};
 pub use upload::Upload;
 pub use words::split_words;

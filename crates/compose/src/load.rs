@@ -7,6 +7,7 @@ use crate::node::{Node, scalar};
 use crate::parse::{Document, VERSION, parse};
 use crate::project::clean_path;
 use crate::short::volume::is_path;
+use crate::stack::build::is_remote_context;
 use crate::{ComposeError, LoadOptions, Project};
 use serde_norway::{Mapping, Value};
 use std::path::{Path, PathBuf};
@@ -190,6 +191,13 @@ fn rebase_service(service: &mut Mapping, dir: &Path) {
             items.iter_mut().for_each(change);
         }
     };
+    if let Some(build) = service.get_mut("build").filter(|build| build.is_mapping()) {
+        let context = build["context"].as_str().unwrap_or(".").to_owned();
+        if !is_remote_context(&context) {
+            build["context"] = context.into();
+            join(build, "context", dir);
+        }
+    }
     list(service, "env_file", &|file| join(file, "path", dir));
     list(service, "volumes", &|volume| {
         let bind = volume.get("type").and_then(Value::as_str) == Some("bind");

@@ -68,6 +68,14 @@ fn normalize_service(path: &str, map: &mut Mapping, interpolated: bool) -> Resul
     for key in ["secrets", "configs"] {
         change(path, map, key, |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
     }
+    change(path, map, "build", |node| to_mapping(node, "context"))?;
+    if let Some(Value::Mapping(build)) = map.get_mut("build").map(untagged) {
+        let path = &format!("{path}.build");
+        change(path, build, "args", pairs)?;
+        change(path, build, "labels", pairs)?;
+        change(path, build, "extra_hosts", extra_hosts)?;
+        change(path, build, "secrets", |node| expand_items(node, |node| Ok(vec![to_mapping(node, "source")?])))?;
+    }
     if let Some(Value::Mapping(health)) = map.get_mut("healthcheck").map(untagged) {
         change(&format!("{path}.healthcheck"), health, "test", health_test)?;
     }

@@ -3,6 +3,7 @@
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::short::volume::IGNORED_OPTIONS;
+use crate::stack::build::is_remote_context;
 use crate::stack::{context::external, environment, unsupported};
 use crate::{LoadOptions, Project, yaml};
 use serde_norway::{Mapping, Value};
@@ -62,6 +63,12 @@ fn resolve_service(project: &Project, load_options: &LoadOptions<'_>, path: &str
     }
     if let Some(dependencies) = service.get_mut("depends_on") {
         restore_short_form(dependencies);
+    }
+    if let Some(Value::Mapping(build)) = service.get_mut("build") {
+        let context = build.get("context").and_then(Value::as_str).unwrap_or(".");
+        if !context.starts_with('$') && !is_remote_context(context) {
+            build.insert("context".into(), project.host_path(context, load_options).into());
+        }
     }
     for file in items(service, "env_file") {
         full_path(project, file, "path");

@@ -146,13 +146,41 @@ fn a_stack_contains_the_objects_that_its_services_use() {
 }
 
 #[test]
+fn the_forms_of_a_build_merge() {
+    let files = ["services: {A-_b: {build: ./web}}", "services: {A-_b: {build: {dockerfile: ../Web, args: [TAG, GONE, A=1], tags: [x]}}}"];
+    let stack = with(&files, |project, load_options| project.stack("s", load_options)).unwrap().unwrap();
+    let source = &stack.builds["s_A-_b"];
+    let build = source.build.clone().unwrap();
+    assert_eq!((source.tag.as_str(), build.context), ("s_a_b:latest", "/app/web".into()));
+    assert_eq!(build.dockerfile, swarm_compose::Dockerfile::Path("/app/Web".into()));
+    assert_eq!(build.request.args, [("A".into(), "1".into()), ("TAG".into(), "2".into())].into());
+    assert_eq!(build.ignored_keys, ["build.tags"]);
+}
+
+#[test]
+fn an_unsupported_build_fails_only_the_build() {
+    for (build, expected) in [
+        ("{ssh: [default]}", "services.a.build.ssh is not supported"),
+        ("{foo: 1}", "Additional property foo"),
+        ("'https://git.example/a.git'", "local folder"),
+        ("{dockerfile: a, dockerfile_inline: b}", "cannot have both"),
+        ("{platforms: [linux/amd64, linux/arm64]}", "several platforms"),
+        ("{secrets: [key]}", "undefined secret"),
+    ] {
+        let mut stack = stack(&format!("services: {{a: {{image: x, build: {build}}}}}")).unwrap();
+        assert!(stack.builds["s_a"].build.as_ref().is_err_and(|error| error.contains(expected)), "{:?}", stack.builds);
+        assert_eq!(stack.keep_deployed_images(|_| None).unwrap(), ["service a: is not built; `swarm stack deploy --build` builds it"]);
+    }
+}
+
+#[test]
 fn ignored_options_cause_warnings() {
     let stack = stack("services: {a: {image: x, build: ., container_name: y, restart: always, networks: {n: {ipv4_address: 1.2.3.4}}}}\nnetworks: {n: {external: {name: other}}}")
         .expect("the compose file is valid");
     assert_eq!(
         stack.warnings,
         [
-            "Ignoring unsupported options: build, networks.ipv4_address, restart\n",
+            "Ignoring unsupported options: networks.ipv4_address, restart\n",
             "Ignoring deprecated options:\n\ncontainer_name: Setting the container name is not supported.\n",
             "network n: network.external.name is deprecated. Please set network.name with external: true",
         ]
@@ -213,7 +241,7 @@ fn impossible_dependencies_are_rejected() {
 fn errors_name_the_key_path() {
     for (text, expected) in [
         ("services: {a: {image: x, foo: 1}}", "services.a Additional property foo is not allowed"),
-        ("services: {a: {build: .}}", "invalid image reference for service a: no image specified"),
+        ("services: {a: {tty: true}}", "invalid image reference for service a: no image specified"),
         ("services: {a: {image: 'x y'}}", "invalid image reference for service a: invalid reference format"),
         ("services: {a b: {image: x}}", "service a b: name must be valid as a DNS name component"),
         ("services: {1: {image: x}}", "services must have keys that are strings"),

@@ -10,8 +10,15 @@ fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (O
         files: files.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec().into())).collect(),
         variables: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
     };
-    Upload { stack: "shop", request: &request, is_stored: &|_, name| name == "shop_stored", find_error: &|_| None, is_late: &|| false }
-        .convert()
+    Upload {
+        stack: "shop",
+        request: &request,
+        is_stored: &|_, name| name == "shop_stored",
+        find_service: &|_| None,
+        find_error: &|_| None,
+        is_late: &|| false,
+    }
+    .convert()
 }
 
 fn error_of((stack, diagnostics): (Option<Stack>, Vec<Diagnostic>)) -> String {

@@ -1,5 +1,6 @@
 //! Deployments on three managers with the proxy on. Each check has its own stack, and removes it.
 
+mod build;
 mod canary;
 mod order;
 mod revisions;
@@ -29,6 +30,9 @@ const CHECKS: &[Check<Cluster>] = &[
     ("one failed service takes the whole stack back", revisions::failed_service_takes_the_stack_back),
     ("a deployment waits for the tasks of the removed stack", revisions::deployment_waits_for_a_removal),
     ("the walkthrough of the guestbook passes", walkthrough_passes),
+    ("a build runs on all nodes, and rolls only after a change", build::a_source_folder_runs_on_all_nodes),
+    ("a build has the same files as with the docker CLI", build::the_context_equals_that_of_the_docker_cli),
+    ("a build works through SSH, and on the API port for admins", build::only_admins_build_from_afar),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

@@ -24,6 +24,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a transfer survives a killed manager and a lost source", |cluster| trusting_workers(cluster, transfers_survive_faults)),
     ("the newest build counts, also while its node is away", |cluster| trusting_workers(cluster, the_newest_build_counts)),
     ("old images are removed", old_images_are_removed),
+    ("a stack returns to an old build of the containerd store", a_stack_returns_to_an_old_build),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -80,7 +81,7 @@ pub(crate) fn build(cluster: &Cluster, number: u8, name: &str, version: u32) -> 
     sh(cluster, number, &script)?.ok().map(drop)
 }
 
-fn wait_for_version(cluster: &Cluster, service: &str, count: usize, version: u32) -> Result<()> {
+pub(crate) fn wait_for_version(cluster: &Cluster, service: &str, count: usize, version: u32) -> Result<()> {
     cluster.until(&format!("version {version} of {service}"), LONG_TIMEOUT, || {
         let containers = cluster.containers(service)?;
         ensure!(containers.len() == count && cluster.running_tasks(service)?.len() == count, "{}", errors(cluster, service)?);
@@ -354,9 +355,12 @@ fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
 
 fn old_images_are_removed(cluster: &Cluster) -> Result<()> {
     let mut digests = Vec::new();
-    for version in 1..=3 {
+    for version in 1..=4 {
+        if version == 2 {
+            remove(cluster, &["aging"])?;
+        }
         build(cluster, 1, "aging", version)?;
-        let command = if version == 1 { "create --name aging --replicas 3" } else { "update --update-parallelism 0 --image aging" };
+        let command = if version <= 2 { "create --name aging --replicas 3" } else { "update --update-parallelism 0 --image aging" };
         swarm_stdout(cluster, &format!("service {command} -d aging"))?;
         wait_for_version(cluster, "aging", 3, version)?;
         digests.push(format!("pinned-{}", image_of(cluster, "aging")?.rsplit(':').next().unwrap_or_default()));
@@ -365,13 +369,41 @@ fn old_images_are_removed(cluster: &Cluster) -> Result<()> {
     kept.sort();
     for number in [2, 3] {
         build(cluster, number, "fresh", 1)?;
-        expect_stdout(sh(cluster, number, "$DOCKER container prune -f >/dev/null; $DOCKER images -q aging | wc -l")?, "3")?;
+        expect_stdout(sh(cluster, number, "$DOCKER container prune -f >/dev/null; $DOCKER images -q aging | wc -l")?, "4")?;
         fs::write(cluster.host(number).dir().join("agent.toml"), "image-gc-threshold = 1")?;
         cluster.agent(number).restart()?;
-        cluster.until("only the current and the previous image", LONG_TIMEOUT, || {
+        cluster.until("only the images of the history", LONG_TIMEOUT, || {
             expect_stdout(sh(cluster, number, "$DOCKER images --format '{{.Tag}}' aging | sort")?, &kept.join("\n"))
         })?;
         expect_stdout(sh(cluster, number, "$DOCKER images -q fresh | wc -l")?, "1")?;
     }
     Ok(())
+}
+
+/// Only the history of the stack names the first build, and only its builder has it. The builder remains a manager.
+fn a_stack_returns_to_an_old_build(cluster: &Cluster) -> Result<()> {
+    swarm_stdout(cluster, "node promote h3")?;
+    cluster.wait_ready(2, 1)?;
+    cluster.until("the new manager", LONG_TIMEOUT, || cluster.swarm(3, &["node", "ls"])?.ok())?;
+    build(cluster, 3, "source", 0)?;
+    let file = "services: {app: {build: build/source, deploy: {mode: global, update_config: {parallelism: 0, monitor: 1ms}}}}";
+    fs::write(cluster.host(3).dir().join("stack.yml"), file)?;
+    for version in 1..=2 {
+        sh(cluster, 3, &format!("echo {version} >build/source/version; $SWARM stack deploy --build -c stack.yml old"))?.ok()?;
+        wait_for_version(cluster, "old_app", 3, version)?;
+    }
+    sh(cluster, 3, "touch build/source/version; $SWARM stack plan --build -c stack.yml old")?.ok()?;
+    remove(cluster, &["old_app"])?;
+    for number in [1, 2, 3] {
+        cluster.until("no container", LONG_TIMEOUT, || expect_stdout(sh(cluster, number, "$DOCKER ps -aq -f name=old_app")?, ""))?;
+    }
+    for number in [1, 2] {
+        sh(cluster, number, "$DOCKER images -q old_app | xargs $DOCKER rmi -f")?.ok()?;
+    }
+    // The agent removes the newest image last.
+    sh(cluster, 3, "$DOCKER tag source source:shared-1; $DOCKER rmi source; echo 'image-gc-threshold = 1' >agent.toml")?.ok()?;
+    cluster.agent(3).restart()?;
+    cluster.until("no unused image", LONG_TIMEOUT, || expect_stdout(sh(cluster, 3, "$DOCKER images -q source")?, ""))?;
+    swarm_stdout(cluster, "stack rollback --detach --to 1 old")?;
+    wait_for_version(cluster, "old_app", 3, 1)
 }

@@ -38,6 +38,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a credential helper", |setup| with_a_credential_helper(&setup.cluster)),
             ("a stack", |setup| stack(&setup.cluster)),
             ("distribution", |setup| distribution(&setup.cluster)),
+            ("a build on a private base image", |setup| build_on_a_private_base(&setup.cluster)),
             ("no plaintext credentials", |setup| no_plaintext_credentials(&setup.cluster)),
         ],
     )]
@@ -307,4 +308,18 @@ fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
         }
     }
     remove(cluster, &["sealed"])
+}
+
+fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
+    let build = json!({"pull": true, "dockerfile_inline": format!("FROM {}\nCOPY stack.yml /", image(cluster, "1"))});
+    let file = json!({"services": {"app": {"build": build, "deploy": {"replicas": 0}}}});
+    let dir = cluster.host(1).dir().join("source");
+    fs::create_dir(&dir)?;
+    fs::write(dir.join("stack.yml"), file.to_string())?;
+    let plan = |flags: &str| super::image_sharing::sh(cluster, 1, &format!("$SWARM {flags} stack plan --build -c source/stack.yml built"));
+    let refused = plan("")?;
+    ensure!(refused.code() == Some(1) && refused.stderr.contains("failed to build"), "{refused}");
+    let built = plan("--config login")?;
+    ensure!(built.code() == Some(2), "{built}");
+    Ok(())
 }

@@ -21,7 +21,7 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>) -> Re
     }
     let labels = node.get("labels").map_or_else(|| Ok(BTreeMap::new()), |labels| labels.labels())?;
     Ok(ContainerSpec {
-        image: text("image")?,
+        image: super::build::image_name(context, key, node)?,
         labels: context.labels(labels),
         command: texts("entrypoint")?,
         args: texts("command")?,

@@ -1,5 +1,6 @@
 //! Converts a project into the objects of one stack.
 
+pub(crate) mod build;
 mod container;
 pub(crate) mod context;
 mod dependencies;
@@ -11,6 +12,7 @@ mod payloads;
 mod service;
 pub(crate) mod unsupported;
 
+pub use build::{Build, Dockerfile, ServiceBuild};
 pub use context::{IMAGE_LABEL, NAMESPACE_LABEL};
 pub use payloads::SecretSource;
 
@@ -21,6 +23,7 @@ use context::StackContext;
 use dependencies::DependencyGraph;
 use serde_norway::Value;
 use std::collections::BTreeMap;
+use swarm_types::ServiceSpec;
 use swarm_types::deploy::{StackServiceSpec, StackSpec};
 
 #[derive(Debug, Clone)]
@@ -31,10 +34,25 @@ pub struct Stack {
     pub external_networks: Vec<String>,
     /// By the name of a secret. A secret with a driver or with its value in a compose file has no entry.
     pub secret_sources: BTreeMap<String, SecretSource>,
+    /// By the full name of a service. The caller builds these images, or calls [`Self::keep_deployed_images`].
+    pub builds: BTreeMap<String, ServiceBuild>,
     /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
     /// Whether the text of the files holds the value of a secret. It must then not be stored.
     pub has_inline_secret: bool,
+}
+
+impl Stack {
+    /// Prepares a deployment that builds nothing. `deployed` finds a service by its name. Returns a warning for each of [`Self::builds`].
+    pub fn keep_deployed_images<'a>(&mut self, deployed: impl Fn(&str) -> Option<&'a ServiceSpec>) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for StackServiceSpec { spec, .. } in &mut self.spec.services {
+            let Some(build) = self.builds.get(&spec.name) else { continue };
+            let effect = if build.keep_deployed_image(spec, deployed(&spec.name))? { "keeps its deployed build" } else { "is not built" };
+            warnings.push(format!("service {}: {effect}; `swarm stack deploy --build` builds it", build.key));
+        }
+        Ok(warnings)
+    }
 }
 
 impl Project {
@@ -57,6 +75,7 @@ impl Project {
             spec: StackSpec { networks, secrets, configs, services },
             external_networks,
             secret_sources: payloads::secret_sources(&context)?,
+            builds: build::for_stack(&context)?,
             warnings: unsupported::warnings(&context)?,
         })
     }

@@ -46,7 +46,7 @@ pub(super) fn for_stack(context: &StackContext<'_>, kind: PayloadKind) -> Result
     Ok(specs)
 }
 
-fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Result<Vec<u8>> {
+pub(super) fn data(context: &StackContext<'_>, kind: PayloadKind, node: &Node<'_>) -> Result<Vec<u8>> {
     if let Some(file) = node.get("file") {
         let path = context.project.path(&file.text()?);
         return (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason });

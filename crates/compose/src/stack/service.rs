@@ -11,7 +11,7 @@ use swarm_types::{EndpointMode, EndpointSpec, PortConfig, RestartCondition, Rest
 /// By default a migration is a replicated job with one attempt, as in Compose.
 pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_migration: bool) -> Result<ServiceSpec> {
     let deploy = node.get("deploy");
-    let image = node.get("image").map(|image| image.text()).transpose()?.unwrap_or_default();
+    let image = super::build::image_name(context, key, node)?;
     ImageReference::parse(&image).map_err(|error| ComposeError::Image { service: key.to_owned(), reason: error.to_string() })?;
     let name = context.scoped_name(key);
     check_service_name(&name).map_err(|error| ComposeError::service(key, error.to_string()))?;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 /// Keys of a service that have an effect.
 const SUPPORTED: &[&str] = &[
     "image",
+    "build",
     "command",
     "entrypoint",
     "hostname",
@@ -60,7 +61,6 @@ const IGNORED: &[&str] = &[
     "annotations",
     "attach",
     "blkio_config",
-    "build",
     "cgroup",
     "cgroup_parent",
     "cgroupns_mode",
@@ -141,7 +141,7 @@ pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
 pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
     for (key, service) in context.section("services") {
         check_service_keys(service)?;
-        if service.get("image").is_none() {
+        if service.get("image").is_none() && service.get("build").is_none() {
             return Err(ComposeError::Image { service: key.clone(), reason: "no image specified".into() });
         }
     }

@@ -29,6 +29,8 @@ pub struct Upload<'a> {
     pub request: &'a ConvertRequest,
     /// Whether the stack has the secret or config with this name.
     pub is_stored: &'a dyn Fn(ObjectKind, &str) -> bool,
+    /// Returns the stack's service with this name.
+    pub find_service: &'a dyn Fn(&str) -> Option<&'a ServiceSpec>,
     /// Returns the reason for which the API would reject the spec.
     pub find_error: &'a dyn Fn(&ServiceSpec) -> Option<String>,
     /// The conversion fails once this returns true.
@@ -89,7 +91,10 @@ impl Upload<'_> {
         budget.charge(|| port_ranges_cost(services.value))?;
         reject_relative_binds(&services)?;
         self.keep_stored_data(&mut project, &options)?;
-        project.stack(self.stack, &options)
+        let mut stack = project.stack(self.stack, &options)?;
+        let warnings = stack.keep_deployed_images(self.find_service)?;
+        stack.warnings.extend(warnings);
+        Ok(stack)
     }
 
     /// Gives empty data to each stored secret and config whose file or variable was not sent. A deployment then keeps the stored data.

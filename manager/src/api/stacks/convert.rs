@@ -51,6 +51,7 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
         stack: name,
         request,
         is_stored: &is_stored,
+        find_service: &|service| Some(&*state.service_named(service)?.current.spec).filter(|spec| stack_of(&spec.labels) == Some(name)),
         find_error: &|spec| validate(view, spec).err().map(|error| error.to_string()),
         is_late: &|| Instant::now() > deadline,
     };
