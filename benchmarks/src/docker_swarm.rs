@@ -1,12 +1,14 @@
 //! Runs Docker Swarm on the same engines as our agents.
 
-use anyhow::{Result, ensure};
-use std::time::Duration;
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use std::{process::Stdio, time::Duration};
 use swarm_testkit::{Cluster, Host, Request, until};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Our manager already listens on port 2377 of these hosts.
 const PORT: u16 = 2477;
+const REGISTRY_PORT: u16 = 5000;
 
 /// Forms a Docker swarm of the hosts' engines. The first `managers` hosts are managers, and the first host is the leader.
 pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
@@ -27,4 +29,24 @@ pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
         ensure!(ready == count, "{ready} are ready");
         Ok(())
     })
+}
+
+pub(crate) fn registry_address(cluster: &Cluster) -> String {
+    format!("{}:{REGISTRY_PORT}", cluster.host(1).ip())
+}
+
+/// Starts the registry that Docker needs for its images. The process ends with the first host.
+pub(crate) fn start_registry(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(1);
+    let storage = json!({"filesystem": {"rootdirectory": host.dir().join("registry")}});
+    let config = host.dir().join("registry.yml");
+    std::fs::write(&config, json!({"version": "0.1", "storage": storage, "http": {"addr": registry_address(cluster)}}).to_string())?;
+    host.command("docker-registry")
+        .arg("serve")
+        .arg(config)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .context("docker-registry")?;
+    cluster.until("the registry", TIMEOUT, || host.connect((host.ip(), REGISTRY_PORT), TIMEOUT).map(drop))
 }

@@ -1,10 +1,8 @@
 //! Measures how long an image takes to other nodes, beside `docker save | docker load` and beside a registry.
 
 use crate::benchmark::{Benchmark, Options, median, seconds};
-use crate::report::Measurement;
+use crate::{docker_swarm, report::Measurement};
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 use swarm_testkit::{Cluster, Request, run_with_timeout};
 
@@ -53,14 +51,8 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let to_three = median(&to_three);
     let piped = median(&piped);
 
-    let address = format!("{}:5000", cluster.host(1).ip());
-    let dir = cluster.host(1).dir();
-    let config = json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": dir.join("registry")}}, "http": {"addr": address}});
-    std::fs::write(dir.join("registry.yml"), config.to_string())?;
-    let mut registry = cluster.host(1).command("docker-registry");
-    // The process ends with its host.
-    registry.arg("serve").arg(dir.join("registry.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("docker-registry")?;
-    cluster.until("the registry", TIMEOUT, || cluster.host(1).connect((cluster.host(1).ip(), 5000), TIMEOUT))?;
+    docker_swarm::start_registry(&cluster)?;
+    let address = docker_swarm::registry_address(&cluster);
     let push_and_pull =
         |name| sh(&format!("docker tag {name} {address}/app; docker push -q {address}/app; docker -H $FIFTH pull -q {address}/app"));
     push_and_pull("base")?;

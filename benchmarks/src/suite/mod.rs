@@ -22,7 +22,8 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] = &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK, web::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] =
+    &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK, web::BENCHMARK, services::deploy::BENCHMARK];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

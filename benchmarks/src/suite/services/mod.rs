@@ -1,6 +1,7 @@
 //! The benchmarks of commands on services and stacks.
 
 pub(super) mod create;
+pub(super) mod deploy;
 pub(super) mod drain;
 pub(super) mod logs;
 pub(super) mod ls;
