@@ -9,7 +9,6 @@ pub mod blocking;
 mod body_writer;
 pub mod ca;
 pub mod call;
-pub mod canary_loop;
 pub mod config;
 pub mod control;
 pub mod daemon;

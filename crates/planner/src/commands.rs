@@ -1,11 +1,17 @@
 //! Turns API commands on services and nodes into changes of the state. The caller has validated the request.
 
-use crate::{canary::continue_or_start_canary, defaults::duration, predicates::is_on_node};
+use crate::{
+    allocator::endpoints::{endpoint_after, endpoint_of},
+    canary::continue_or_start_canary,
+    defaults::duration,
+    predicates::is_on_node,
+    template::new_template,
+};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{
-    Endpoint, IdSource, JobStatus, NodeId, PortConfig, PortProtocol, PublishMode, RegistryAuth, ServiceId, ServiceSpec, SharedSpec, SpecId,
-    TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version, deploy::PayloadVersions,
+    IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus,
+    Version, deploy::PayloadVersions,
 };
 
 /// The status message of the tasks of a deleted node.
@@ -195,49 +201,7 @@ pub fn remove_node(state: &State, id: NodeId, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic ingress ports.
-fn endpoint_of(spec: &ServiceSpec) -> Endpoint {
-    let desired = spec.endpoint_spec.clone().unwrap_or_default();
-    Endpoint { ports: desired.ports.clone(), spec: desired, virtual_ips: Vec::new() }
-}
-
-/// Returns the endpoint for a new spec. It keeps every allocation that the spec still requests.
-pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoint {
-    if spec.endpoint_spec.as_ref().is_some_and(|desired| *desired == endpoint.spec) {
-        return endpoint.clone();
-    }
-    // The allocator releases the VIPs on networks that the service leaves.
-    let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
-    let is_dynamic = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
-    let fixed_ports: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
-    for port in after.ports.iter_mut().filter(|p| is_dynamic(p)) {
-        let same = |old: &&PortConfig| {
-            (&old.name, old.protocol, old.target_port, old.publish_mode) == (&port.name, port.protocol, port.target_port, port.publish_mode)
-        };
-        let kept = endpoint.ports.iter().find(same).filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
-        port.published_port = kept.map_or(0, |old| old.published_port);
-    }
-    after
-}
-
-pub(crate) fn new_template(
-    service: ServiceId,
-    spec: &ServiceSpec,
-    payload_versions: &PayloadVersions,
-    ids: &mut dyn IdSource,
-) -> SharedSpec {
-    SharedSpec {
-        id: SpecId::from_random(ids.random()),
-        service_id: Some(service),
-        service_name: spec.name.clone(),
-        service_labels: spec.labels.clone(),
-        template: spec.task_template.clone(),
-        endpoint: spec.endpoint_spec.clone(),
-        payload_versions: payload_versions.clone(),
-    }
-}
-
-/// Whether both specs produce the same [`SharedSpec`].
+/// Whether both specs produce the same template.
 fn same_template(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     a.task_template == b.task_template && a.endpoint_spec == b.endpoint_spec && a.name == b.name && a.labels == b.labels
 }

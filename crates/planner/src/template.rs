@@ -6,7 +6,10 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{IdMap, Node, Task};
-use swarm_types::{GenericResource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, SharedSpec, SpecId, TaskSpec};
+use swarm_types::{
+    GenericResource, IdSource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, ServiceId, ServiceSpec, SharedSpec,
+    SpecId, TaskSpec, deploy::PayloadVersions,
+};
 
 /// A parsed task template. The CPU, memory and generic amounts are reservations.
 #[derive(Debug)]
@@ -140,4 +143,21 @@ impl Templates {
 
 pub(crate) fn violates_own_placement(task: &Task, node: &Node, templates: &Templates) -> bool {
     templates.get(task.spec).is_some_and(|template| !template.fits(node))
+}
+
+pub(crate) fn new_template(
+    service: ServiceId,
+    spec: &ServiceSpec,
+    payload_versions: &PayloadVersions,
+    ids: &mut dyn IdSource,
+) -> SharedSpec {
+    SharedSpec {
+        id: SpecId::from_random(ids.random()),
+        service_id: Some(service),
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone(),
+        template: spec.task_template.clone(),
+        endpoint: spec.endpoint_spec.clone(),
+        payload_versions: payload_versions.clone(),
+    }
 }

@@ -194,7 +194,10 @@ async fn start(
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
                 loops.spawn("versions of secrets and configs", crate::payload_loop::run(store.clone()));
                 loops.spawn("usage reports", collect_usage);
-                loops.spawn("canaries", crate::canary_loop::run(store.clone(), move |state, service| usage.canary_traffic(state, service)));
+                loops.spawn(
+                    "canaries",
+                    planner_loop::canary::run(store.clone(), move |state, service| usage.canary_traffic(state, service)),
+                );
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
                 let dispatcher = dispatcher.clone();

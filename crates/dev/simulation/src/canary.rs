@@ -20,6 +20,8 @@ pub(crate) async fn change_service(connector: &Connector, to: &str) -> Option<()
         "Labels": { "swarm.canary": rand::random_range(1..3).to_string(), "swarm.canary.auto": "3s" },
         "TaskTemplate": {
             "ContainerSpec": { "Image": image, "StopGracePeriod": 1_000_000_000_u64 },
+            // This keeps the tasks off the intruder's node, which has no CPU and no agent.
+            "Resources": { "Reservations": { "NanoCPUs": 1_000_000 } },
             "RestartPolicy": { "Condition": "any", "Delay": 100_000_000 },
         },
         "Mode": { "Replicated": { "Replicas": rand::random_range(1..3) } },

@@ -120,7 +120,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
     tokio::spawn(swarm_manager::payload_loop::run(store.clone()));
     tokio::spawn(planner_loop::run(store.clone(), planner_loop::PlannerMetrics::default()));
-    tokio::spawn(swarm_manager::canary_loop::run(store.clone(), |_, _| None));
+    tokio::spawn(planner_loop::canary::run(store.clone(), |_, _| None));
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
     *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });

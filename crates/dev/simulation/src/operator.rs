@@ -1,6 +1,7 @@
 //! A simulated operator. It promotes, demotes and drains nodes during the fault phase, and reactivates all nodes afterwards.
 
 use crate::{
+    canary,
     client::{self, call},
     intruder,
     net::{Connector, Net},
@@ -16,6 +17,8 @@ use std::{
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// One world in this many has a service with a canary.
+const CANARY_EVERY: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -33,6 +36,9 @@ pub(crate) struct Operator {
 
 impl Operator {
     pub(crate) async fn run(self) {
+        if rand::random_ratio(1, CANARY_EVERY) {
+            tokio::spawn(self.clone().run_canaries());
+        }
         let connector = client::connector(&self.net, "operator");
         while !self.all_active.load(Ordering::Relaxed) {
             let healing = self.heal.load(Ordering::Relaxed);
@@ -46,6 +52,17 @@ impl Operator {
             if self.update.load(Ordering::Relaxed) && client::update(&connector, &addr(rand::random_range(0..self.nodes))).await.is_some() {
                 self.update.store(false, Ordering::Relaxed);
             }
+        }
+    }
+
+    /// Changes the service with a canary until the fault phase ends.
+    async fn run_canaries(self) {
+        let connector = client::connector(&self.net, "operator");
+        while !self.heal.load(Ordering::Relaxed) {
+            // Each command reads the service again, so a failure needs no handling.
+            let _ =
+                tokio::time::timeout(REQUEST_TIMEOUT, canary::change_service(&connector, &addr(rand::random_range(0..self.nodes)))).await;
+            tokio::time::sleep(Duration::from_millis(rand::random_range(20..600))).await;
         }
     }
 
@@ -73,7 +90,6 @@ impl Operator {
             self.update(connector, &to, node, node["Spec"]["Role"].as_str()?, "active").await?;
             return None;
         }
-        crate::canary::change_service(connector, &to).await?;
         let node = &nodes[rand::random_range(0..nodes.len())];
         let role = node["Spec"]["Role"].as_str()?;
         let availability = node["Spec"]["Availability"].as_str()?;

@@ -7,7 +7,9 @@ use super::addresses::{allocate_addresses, families_of, is_ingress_port, require
 use crate::planning_pass::PlanningPass;
 use ipnet::IpNet;
 use swarm_state::State;
-use swarm_types::{Endpoint, EndpointMode, NetworkId, PortConfig, PublishMode, ServiceId, ServiceSpec, VirtualIp, validate::PortInUse};
+use swarm_types::{
+    Endpoint, EndpointMode, NetworkId, PortConfig, PortProtocol, PublishMode, ServiceId, ServiceSpec, VirtualIp, validate::PortInUse,
+};
 
 /// Docker's range for ingress ports whose spec names no number.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30_000..=32_767;
@@ -86,4 +88,29 @@ pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endp
 fn port_conflict(state: &State, port: &PortConfig, holder: ServiceId) -> String {
     let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
     PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }.to_string()
+}
+
+/// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic ingress ports.
+pub(crate) fn endpoint_of(spec: &ServiceSpec) -> Endpoint {
+    let desired = spec.endpoint_spec.clone().unwrap_or_default();
+    Endpoint { ports: desired.ports.clone(), spec: desired, virtual_ips: Vec::new() }
+}
+
+/// Returns the endpoint for a new spec. It keeps every allocation that the spec still requests.
+pub(crate) fn endpoint_after(endpoint: &Endpoint, spec: &ServiceSpec) -> Endpoint {
+    if spec.endpoint_spec.as_ref().is_some_and(|desired| *desired == endpoint.spec) {
+        return endpoint.clone();
+    }
+    // The allocator releases the VIPs on networks that the service leaves.
+    let mut after = Endpoint { virtual_ips: endpoint.virtual_ips.clone(), ..endpoint_of(spec) };
+    let is_dynamic = |port: &PortConfig| port.publish_mode == PublishMode::Ingress && port.published_port == 0;
+    let fixed_ports: Vec<(PortProtocol, u32)> = after.ports.iter().map(|p| (p.protocol, p.published_port)).collect();
+    for port in after.ports.iter_mut().filter(|p| is_dynamic(p)) {
+        let same = |old: &&PortConfig| {
+            (&old.name, old.protocol, old.target_port, old.publish_mode) == (&port.name, port.protocol, port.target_port, port.publish_mode)
+        };
+        let kept = endpoint.ports.iter().find(same).filter(|old| !fixed_ports.contains(&(old.protocol, old.published_port)));
+        port.published_port = kept.map_or(0, |old| old.published_port);
+    }
+    after
 }

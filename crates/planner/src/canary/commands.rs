@@ -1,11 +1,7 @@
 //! Starts, promotes and rolls back a canary by changing its service.
 
 use super::{CanaryError, canary_count, canary_tasks, check_canary_spec, count_running_slots};
-use crate::{
-    commands::{endpoint_after, new_template},
-    service_status::replicas,
-    spec_diff::SpecDiff,
-};
+use crate::{allocator::endpoints::endpoint_after, service_status::replicas, spec_diff::SpecDiff, template::new_template};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Canary, Change, Object, Service, State, StoredSpec};
 use swarm_types::{Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};

@@ -51,9 +51,9 @@ impl CanaryJudge {
             let since = earlier.get(&key).copied().filter(|_| !tasks.is_empty()).unwrap_or(clock);
             self.healthy_since.insert(key, since);
             let decided = match decide(period, clock.saturating_sub(since), traffic(service).as_deref()) {
-                Verdict::Wait(_) => continue,
-                Verdict::Promote => promoted(service, now),
-                Verdict::RollBack(reason) => {
+                CanaryDecision::Wait(_) => continue,
+                CanaryDecision::Promote => promoted(service, now),
+                CanaryDecision::RollBack(reason) => {
                     let mut service = Service::clone(service);
                     roll_back_canary(&mut service, &format!("because {reason}"), now);
                     record_revision(state, &mut service, "", now);
@@ -75,20 +75,22 @@ pub(super) fn healthy_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a 
     if count_running_slots(tasks.iter().copied()) == canary_count(service) { tasks } else { Vec::new() }
 }
 
-pub(super) enum Verdict {
+pub(super) enum CanaryDecision {
     Wait(String),
     Promote,
     RollBack(String),
 }
 
-pub(super) fn decide(period: Duration, healthy_for: Duration, traffic: Option<&[ProxyReport]>) -> Verdict {
+pub(super) fn decide(period: Duration, healthy_for: Duration, traffic: Option<&[ProxyReport]>) -> CanaryDecision {
     let counts: Vec<_> = traffic.into_iter().flatten().filter_map(|report| report.counts).collect();
     let doubt = match compare(&counts) {
-        Comparison::Worse(figures) => return Verdict::RollBack(figures),
+        Comparison::Worse(figures) => return CanaryDecision::RollBack(figures),
         Comparison::Doubtful(figures) => Some(figures),
         Comparison::NoWorse => None,
     };
-    let Some(overtime) = healthy_for.checked_sub(period) else { return Verdict::Wait(format!("it must stay healthy for {period:?}")) };
+    let Some(overtime) = healthy_for.checked_sub(period) else {
+        return CanaryDecision::Wait(format!("it must stay healthy for {period:?}"));
+    };
     let covers_period = |report: &ProxyReport| {
         report.age <= overtime.min(REPORT_AGE_MAX) && report.counts.is_some_and(|counts| counts.counted_for >= period)
     };
@@ -97,8 +99,8 @@ pub(super) fn decide(period: Duration, healthy_for: Duration, traffic: Option<&[
         None => reports.is_empty().then(|| "no node runs a proxy".to_owned()),
     });
     match missing.or(doubt) {
-        None => Verdict::Promote,
-        Some(reason) if overtime >= period + EXTRA_TIME => Verdict::RollBack(reason),
-        Some(reason) => Verdict::Wait(reason),
+        None => CanaryDecision::Promote,
+        Some(reason) if overtime >= period + EXTRA_TIME => CanaryDecision::RollBack(reason),
+        Some(reason) => CanaryDecision::Wait(reason),
     }
 }

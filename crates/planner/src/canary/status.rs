@@ -2,7 +2,7 @@
 
 use super::{
     ProxyReport, canary_count, canary_policy, canary_share, canary_tasks, count_running_slots,
-    judge::{Verdict, decide, healthy_tasks},
+    judge::{CanaryDecision, decide, healthy_tasks},
 };
 use crate::service_status::replicas;
 use swarm_state::{Service, State, StoredSpec};
@@ -32,8 +32,8 @@ pub fn canary_status(state: &State, service: &Service, now: Timestamp, traffic: 
         (None, _) => "waits for its tasks to run".to_owned(),
         (Some(_), None) => "waits for a promotion or a rollback".to_owned(),
         (Some(since), Some(period)) => match decide(period, now.since(since), traffic) {
-            Verdict::Wait(reason) | Verdict::RollBack(reason) => format!("waits for the verdict: {reason}"),
-            Verdict::Promote => "waits for the verdict".to_owned(),
+            CanaryDecision::Wait(reason) | CanaryDecision::RollBack(reason) => format!("waits for the verdict: {reason}"),
+            CanaryDecision::Promote => "waits for the verdict".to_owned(),
         },
     };
     let stable_tasks = state.tasks_of_service(service.id).map(|task| &**task).filter(|task| !task.canary);

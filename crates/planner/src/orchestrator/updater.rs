@@ -10,9 +10,8 @@ use super::{
     update_settings::{UpdateSettings, is_rolling_back},
 };
 use crate::{
-    allocator::endpoints::drop_taken_ports,
+    allocator::endpoints::{drop_taken_ports, endpoint_after},
     canary::ROLLED_BACK,
-    commands::endpoint_after,
     plan::Progress,
     planning_pass::PlanningPass,
     predicates::{is_desired, is_draining, is_live, is_on_node, task_to_replace},

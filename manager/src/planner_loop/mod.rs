@@ -1,5 +1,7 @@
 //! Drives the planner while this manager leads: snapshot, plan, commit, wait.
 
+pub mod canary;
+
 use crate::store::{Leadership, ProposeError, Store};
 use std::{collections::BTreeMap, time::Duration};
 use swarm_metrics::{Counter, Histogram, duration_histogram};
