@@ -14,7 +14,7 @@ mod service_history;
 
 pub use deployment::*;
 pub use history::{
-    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, plan_rollback, stack_history, stack_source,
+    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, stack_history, stack_source,
 };
 pub use order::{OrderError, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, diff_services, with_network_names};

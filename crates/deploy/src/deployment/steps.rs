@@ -8,7 +8,7 @@ use super::{
     verdict::{end_deployment, fail_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
-use crate::history::{capture_service, count_of, is_same_service, revision_of, with_count};
+use crate::history::{count_of, is_deployed, revision_of, with_count};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
 use swarm_types::{
@@ -116,7 +116,7 @@ fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<
         // A rollback is the verdict on an update or a canary, whichever client has asked for it.
         let live = live.filter(|live| is_open(step.phase) && !(has_begun(step) && is_rolled_back(live)))?;
         let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| find_other_author(state, live, baseline))?;
-        (!is_same_service(&capture_service(state, live), target.service(name)?)).then(|| describe(name, author))
+        (!is_deployed(state, target.service(name)?)).then(|| describe(name, author))
     };
     let mut pruned = deployment.prune.iter();
     (deployment.steps.iter().find_map(of_step)).or_else(|| {
@@ -134,7 +134,7 @@ fn begin_steps<W: StackWriter>(
     let due = deployment.steps.iter().filter(|step| is_due(step));
     let writes: Vec<_> = due.filter_map(|step| plan_write(&before, deployment, step)).collect();
     if !writes.is_empty() {
-        writer.put_services(&writes, (!deployment.is_rollback).then(|| &revision_of(&before, deployment.target).payload_versions))?;
+        writer.put_services(&writes, (!deployment.is_rollback).then(|| deployed_versions(&before, deployment)).as_ref())?;
     }
     let after = writer.state().clone();
     for step in deployment.steps.iter_mut().filter(|step| is_due(step)) {
@@ -172,9 +172,8 @@ fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep
     if deployment.is_rollback || step.baseline.is_some_and(|baseline| baseline.replicas != count) {
         desired.spec = with_count(&desired.spec, count);
     }
-    let is_unchanged = count_of(&desired.spec) == count
-        && desired.registry_auth == live.current.registry_auth
-        && is_same_service(&capture_service(state, live), &desired);
+    let is_unchanged =
+        count_of(&desired.spec) == count && desired.registry_auth == live.current.registry_auth && is_deployed(state, &desired);
     // The next run of a failed job needs the author's rights too.
     (!is_unchanged || live.job.is_some() && super::needs_retry(state, live)).then_some(desired)
 }
@@ -203,12 +202,19 @@ fn complete_stack<W: StackWriter>(writer: &mut W, deployment: &StackDeployment) 
     for service in deployment.prune.values().filter_map(|baseline| state.service(baseline.id)) {
         writer.remove_service(service)?;
     }
-    for (key, version) in &revision_of(&state, deployment.target).payload_versions {
-        let Some(id) = PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some()) else { continue };
-        let current = state.current_payload_version(id);
-        if current != *version && deployment.payload_baseline.get(key) == Some(&current) {
-            writer.make_payload_current(id, *version)?;
+    for (key, version) in deployed_versions(&state, deployment) {
+        if let Some(id) = PayloadId::parse(&key).ok().filter(|id| state.current_payload_version(*id) != version) {
+            writer.make_payload_current(id, version)?;
         }
     }
     Ok(())
+}
+
+/// Returns the versions of the revision, except where another client has made a version current during the deployment.
+fn deployed_versions(state: &State, deployment: &StackDeployment) -> PayloadVersions {
+    let choose = |(key, version): (&String, &u64)| {
+        let current = state.current_payload_version(PayloadId::parse(key).ok().filter(|id| state.payload(*id).is_some())?);
+        Some((key.clone(), if deployment.payload_baseline.get(key) == Some(&current) { *version } else { current }))
+    };
+    revision_of(state, deployment.target).payload_versions.iter().filter_map(choose).collect()
 }

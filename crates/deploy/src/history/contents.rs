@@ -16,7 +16,7 @@ pub fn capture_revision(state: &State, stack: &str, ids: &mut dyn IdSource) -> S
 }
 
 /// A forced restart is no part of a revision.
-pub(crate) fn capture_service(state: &State, service: &Service) -> RevisionService {
+pub(super) fn capture_service(state: &State, service: &Service) -> RevisionService {
     let StoredSpec { spec, payload_versions, registry_auth, .. } = service.current.clone();
     let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
     spec.task_template.force_update = 0;
@@ -32,8 +32,14 @@ pub(crate) fn current_payload_versions(state: &State, stack: &str) -> PayloadVer
     ids.map(|id| (id.to_string(), state.current_payload_version(id))).collect()
 }
 
+/// Whether the service of this name has this spec, with any count.
+#[must_use]
+pub fn is_deployed(state: &State, service: &RevisionService) -> bool {
+    state.service_named(&service.spec.name).is_some_and(|live| is_same_service(&capture_service(state, live), service))
+}
+
 /// Ignores the count, the order and the credentials.
-pub(crate) fn is_same_service(one: &RevisionService, other: &RevisionService) -> bool {
+pub(super) fn is_same_service(one: &RevisionService, other: &RevisionService) -> bool {
     let comparable = |service: &RevisionService| canonical_spec(&with_count(&service.spec, None));
     one.payload_versions == other.payload_versions && (one.spec == other.spec || comparable(one) == comparable(other))
 }

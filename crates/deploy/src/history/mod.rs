@@ -4,8 +4,8 @@ mod contents;
 mod queries;
 mod recording;
 
-pub use contents::capture_revision;
-pub(crate) use contents::{capture_service, count_of, current_payload_versions, is_same_service, with_count};
+pub use contents::{capture_revision, is_deployed};
+pub(crate) use contents::{count_of, current_payload_versions, with_count};
 pub use queries::{RevisionError, diff_payloads, diff_revisions, plan_rollback, stack_history, stack_source};
 pub(crate) use recording::History;
 

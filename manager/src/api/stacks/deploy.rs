@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_deploy::{
     DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, delete_stack, deploy_order, describe_removal,
-    describe_service, diff_payloads, plan_rollback, start_deployment,
+    describe_service, diff_payloads, is_deployed, plan_rollback, start_deployment,
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
@@ -82,7 +82,9 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     check_base(state, name, Some(request.query.get("base")).filter(|base| !base.is_empty()))?;
     let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
     let mut staging = Staging::new(context, view, name);
-    StackWriter::put_services(&mut staging, &restored.services, None)?;
+    // An admin may have added a service that the client could not deploy.
+    let changed: Vec<_> = restored.services.iter().filter(|service| !is_deployed(state, service)).cloned().collect();
+    StackWriter::put_services(&mut staging, &changed, None)?;
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
     let mut changes = diff_payloads(state, &revision, &restored);
     for id in changes.iter().filter_map(|change| PayloadId::parse(&change.id).ok()) {

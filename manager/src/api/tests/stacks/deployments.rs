@@ -123,6 +123,28 @@ async fn each_step_runs_with_the_rights_of_the_author() {
 }
 
 #[tokio::test]
+async fn a_rollback_leaves_an_unchanged_service_of_an_admin_alone() {
+    let (world, deployer) = shop().await;
+    allowed(Client::admin(&world).create(&with(with_bind(service("shop_backup")), REPLICAS, json!(0))).await);
+    for image in ["web:1", "web:2"] {
+        succeed(&world, &deployer, DEPLOY, &with(file("AAAA", &[idle("shop_web", image)]), "/Prune", json!(false))).await;
+    }
+    succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
+    assert_eq!(live(&world), "nginx:latest/1 web:1/1 key/1");
+}
+
+#[tokio::test]
+async fn a_secret_that_another_client_updates_meanwhile_keeps_that_version() {
+    let (world, deployer) = shop().await;
+    allowed(deployer.post(DEPLOY, &ordered_file("AAAA")).await);
+    let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
+    allowed(world.post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key")).await);
+    world.task(1, stored(&world, "shop_db").id, 1, Some(2)).await;
+    assert_eq!(settle(&world).await["Outcome"], "succeeded");
+    assert!(live(&world).ends_with("web:2/2 key/2"), "{}", live(&world));
+}
+
+#[tokio::test]
 async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
     let (world, deployer) = shop().await;
     let with_canary = |image| {
