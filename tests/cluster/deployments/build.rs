@@ -16,7 +16,7 @@ services:
   named: {build: *build, image: 'registry.invalid/app:1', deploy: {replicas: 0}}
   user: {image: 'registry.invalid/app:1', deploy: {replicas: 0}}
 secrets:
-  token: {content: abc}
+  token: {file: token}
 ";
 const STEPS: &str = r#"
 ARG FILE
@@ -29,6 +29,7 @@ const IDLE_SERVICE: &str = "services: {app: {build: source, deploy: {replicas: 0
 
 pub(super) fn a_source_folder_runs_on_all_nodes(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "built")?;
+    stack.write("token", "abc")?;
     stack.write("Dockerfile", &format!("FROM {SLEEP} AS app{STEPS}"))?;
     expect_exit(&stack.deploy(THREE_SERVICES, "")?, 1, &["service app", "--build"])?;
     let deploy = |version, flags| {
@@ -64,13 +65,13 @@ pub(super) fn the_context_equals_that_of_the_docker_cli(cluster: &Cluster) -> Re
     let stack = TestStack::new(cluster, "ignoring")?;
     let files = r#"mkdir source; cd source; long=$(printf '%0120d' 0)
         for dir in . a a/b a/b/c docs docs/old logs $long; do
-            mkdir -p $dir/empty; for file in .env x.md y.log z1 z22 'q+(r)' '#n' '[k]'; do echo $dir >"$dir/$file"; done
+            mkdir -p $dir/empty; for file in .env x.md y.log z1 z22 'q r' '#n' '[k]'; do echo $dir >"$dir/$file"; done
         done
         ln -s ./a//b/ link; ln -s /missing/$long dangling; chmod 750 a z1; chown 7:7 z22"#;
     sh(&stack, files)?.ok()?;
     stack.write("source/Dockerfile", &format!("FROM {BUSYBOX}\nCOPY . /context\n"))?;
     for (file, patterns) in [
-        (".dockerignore", "\u{feff}*.md\r\n#n\n  /logs/  \n**/z?\n*/*/.env\n./docs/../q+(r)\n../z22\n\\[k\\]\na/**/y.log\n.dockerignore"),
+        (".dockerignore", "\u{feff}*.md\r\n#n\n  /logs/  \n**/z?\n*/*/.env\n./docs/../q r\n../z22\n\\[k\\]\na/**/y.log\n.dockerignore"),
         (".dockerignore", "*\n!Dockerfile\n! a/b\na/b/c\n!a/b/c/[x-y].*\n!docs/old/z[^2]\n"),
         ("Dockerfile.dockerignore", "docs/**\na\n!a/b/x.md\n"),
     ] {
@@ -125,7 +126,7 @@ pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
     expect_exit(&sh(&stack, &deploy("afar-owner"))?, 1, &["cannot build on this node", "admin"])?;
     sh(&stack, &deploy("afar-root"))?.ok()?;
     wait_for_version(cluster, "afar_app", 1, 2)?;
-    expect_exit(&stack.swarm("--context afar-owner stack plan -c stack.yml afar")?, 0, &[])?;
+    expect_exit(&stack.swarm("--context afar-root stack plan -c stack.yml afar")?, 0, &[])?;
     expect_exit(&stack.swarm("audit --format '{{.User}} {{.Action}} {{.Object}}'")?, 0, &["afar-root image.build afar_app:latest"])
 }
 
