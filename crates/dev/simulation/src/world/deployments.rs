@@ -4,7 +4,11 @@
 //! policy promises.
 
 use super::{HEAL_TIMEOUT, NODES, World};
-use crate::{client, topology::addr};
+use crate::{
+    client, intruder,
+    net::Connector,
+    topology::{addr, node_id},
+};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{State, Task};
@@ -19,6 +23,7 @@ const NEW: &str = "x:new";
 /// The chance of a crash after a step of the deployment. Crashes also happen between the steps.
 const CRASH_PERCENT: usize = 35;
 const CRASHES_MAX: usize = 4;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The images of a revision.
 #[derive(Debug, Clone, Copy)]
@@ -36,13 +41,17 @@ impl Images {
 
     fn to_request(self) -> Value {
         let service = |name: &str, image: &str, replicas: Option<usize>, depends_on: Value| {
-            let policy = json!({ "Parallelism": 1, "Monitor": 1_000_000_000, "Order": "stop-first" });
+            // Crashes may delay the report of a failure. A good service would only wait that long.
+            let monitor_seconds: u64 = if image == BROKEN { 100 } else { 1 };
+            let policy = json!({ "Parallelism": 1, "Monitor": monitor_seconds * 1_000_000_000, "Order": "stop-first" });
             let mut spec = json!({
                 "Name": name,
                 "Labels": { STACK_LABEL: STACK },
                 "TaskTemplate": { "ContainerSpec": { "Image": image }, "RestartPolicy": { "Condition": "none" } },
                 "Mode": { "ReplicatedJob": {} },
             });
+            // The intruder's node may be ready, but it has no agent.
+            spec["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.id!={}", node_id(intruder::HOST_INDEX))] });
             if let Some(replicas) = replicas {
                 spec["Mode"] = json!({ "Replicated": { "Replicas": replicas } });
                 spec["TaskTemplate"]["RestartPolicy"] = json!({ "Condition": "any", "Delay": 100_000_000 });
@@ -74,7 +83,7 @@ struct DeploymentTrace {
 impl DeploymentTrace {
     fn check(&mut self, state: &State) -> Result<(), String> {
         self.has_lost_node |=
-            (0..NODES).filter_map(|index| state.node(super::node_id(index))).any(|node| node.api.status.state == NodeState::Down);
+            (0..NODES).filter_map(|index| state.node(node_id(index))).any(|node| node.api.status.state == NodeState::Down);
         for task in tasks_of(state, "migrate").filter(|task| image_of(state, task) != OLD) {
             self.migration_tasks.insert(task.id);
             self.has_migrated |= task.status.state == TaskState::Complete;
@@ -109,7 +118,6 @@ impl World {
         }
     }
 
-    /// The client sends one request and leaves.
     fn deploy(
         &mut self,
         images: Images,
@@ -119,11 +127,7 @@ impl World {
     ) -> Result<Outcome, String> {
         self.record_event(format!("the operator deploys {images:?}"));
         let connector = client::connector(&self.net, "operator");
-        let to = addr(self.find_leader().ok_or("a converged cluster has no leader")?);
-        self.clients.spawn(async move {
-            let response = client::call(&connector, &to, "POST", &format!("/swarm/stacks/{STACK}/deploy"), Some(images.to_request())).await;
-            assert!(!matches!(response, Some((400..500, _))), "the deployment was refused: {response:?}");
-        });
+        self.clients.spawn(submit(connector, images, number));
         let end = self.now + HEAL_TIMEOUT;
         let mut last_version = None;
         while self.now < end {
@@ -138,9 +142,8 @@ impl World {
             if crashes > 0 && (has_stepped && self.rng.percent(CRASH_PERCENT) || self.rng.below(500) == 0) {
                 crashes -= 1;
                 let host_index = self.rng.below(NODES);
-                // The verdict on a crashing service depends on the reports of its agent.
                 match self.find_leader() {
-                    _ if images.worker != BROKEN && self.rng.percent(25) => self.kill_agent(host_index),
+                    _ if self.rng.percent(25) => self.kill_agent(host_index),
                     leader => self.kill_manager(leader.unwrap_or(host_index)),
                 }
             }
@@ -176,6 +179,22 @@ impl World {
         };
         self.until(HEAL_TIMEOUT, &format!("the stack does not run {image}"), runs)?;
         self.converge()
+    }
+}
+
+/// The client leaves as soon as the deployment is stored.
+async fn submit(connector: Connector, images: Images, number: u64) {
+    loop {
+        let to = addr(rand::random_range(0..NODES));
+        match client::call(&connector, &to, "GET", &format!("/swarm/stacks/{STACK}/deployment?number={number}"), None).await {
+            Some((200, _)) => return,
+            Some((404, _)) => {
+                let response =
+                    client::call(&connector, &to, "POST", &format!("/swarm/stacks/{STACK}/deploy"), Some(images.to_request())).await;
+                assert!(!matches!(response, Some((400..500, _))), "the deployment was refused: {response:?}");
+            }
+            _ => tokio::time::sleep(RETRY_DELAY).await,
+        }
     }
 }
 
