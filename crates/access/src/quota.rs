@@ -138,7 +138,7 @@ fn sum_amounts(parts: impl Iterator<Item = Amounts>) -> Amounts {
 
 fn raise_amounts(amounts: &mut Amounts, minimums: Amounts) {
     for (resource, minimum) in minimums {
-        amounts.entry(resource).and_modify(|amount| *amount = minimum.max(*amount));
+        amounts.entry(resource).and_modify(|amount| *amount = minimum.max(*amount)).or_insert(minimum);
     }
 }
 
