@@ -35,6 +35,7 @@ struct UpdateProgress {
     state: UpdateState,
     message: String,
     done: u64,
+    has_canary: bool,
 }
 
 #[derive(Serialize)]
@@ -133,7 +134,7 @@ impl ServiceRow {
         let tally = &inputs.tally.services[&service.id];
         let update = service.update.clone().map(|mut update| {
             inputs.view.redact_error(&mut update.message);
-            UpdateProgress { state: update.state, message: update.message, done: tally.updated }
+            UpdateProgress { state: update.state, message: update.message, done: tally.updated, has_canary: service.canary.is_some() }
         });
         Self {
             id: service.id,

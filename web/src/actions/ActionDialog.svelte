@@ -25,7 +25,7 @@
     if (missing.length) return { hint: `Fill in: ${missing.map(([, field]) => field.label).join(", ")}.` };
     try {
       const preview = action.preview(values);
-      return (preview.changes ?? preview.objects)?.length === 0 && !preview.refusal ? { hint: "Nothing." } : { preview };
+      return (preview.changes ?? preview.objects)?.length === 0 ? { hint: "Nothing." } : { preview };
     } catch (error) {
       return { hint: messageOf(error) };
     }
@@ -99,7 +99,7 @@
         {#if preview?.changes}<Changes changes={preview.changes} />{/if}
         {#if preview?.objects}<ObjectChanges objects={preview.objects} />{/if}
         <p class="muted" aria-live="polite">{preview?.effect ?? hint}</p>
-        {#if preview?.warning}<p class="notice warn"><Prose text={preview.warning} /></p>{/if}
+        {#each preview?.warning?.split("\n").filter(Boolean) ?? [] as text}<p class="notice warn"><Prose {text} /></p>{/each}
       </section>
       {#if preview}
         <section>

@@ -3,7 +3,7 @@
 import { fetchSummary } from "../api/connection.svelte";
 import { fetchDiff, stackPath, type StackPlan } from "../api/deployments";
 import { request, withParams } from "../api/http";
-import type { ServiceSpec } from "../api/objects";
+import { STACK_LABEL, type ServiceSpec } from "../api/objects";
 import type { ServiceRow } from "../api/summaries";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
@@ -17,16 +17,21 @@ export async function deployStack(draft: Draft): Promise<Action> {
   const { name, prunes, rollsBackStack } = draft;
   const { Stack, Source, Diagnostics } = await draft.convert();
   if (!Stack) throw new Error(Diagnostics.find(({ IsError }) => IsError)?.Message);
-  const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(Stack.Services.map(({ Spec }) => Spec)))];
+  const specs = Stack.Services.map(({ Spec }) => Spec);
+  const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(name, specs))];
   const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source };
   const plan = await request<StackPlan>("POST", stackPath(name, "plan"), body);
   return {
     title: `Deploy ${name}`,
     verb: "Deploy",
     preview: () => ({
-      ...previewPlan(plan, warnings),
-      effect: "The managers carry out the deployment, also if you close this page.",
-      command: command("stack deploy -c FILE", prunes ? "--prune" : [], flags("--rollback", rollsBackStack ? "stack" : ""), name),
+      ...previewPlan(plan, "The managers carry out the deployment, also if you close this page.", warnings),
+      command: command(
+        "stack deploy -c FILE --resolve-image changed",
+        prunes ? "--prune" : [],
+        flags("--rollback", rollsBackStack ? "stack" : ""),
+        name,
+      ),
       async apply() {
         await request("POST", stackPath(name, "deploy"), { ...body, Base: plan.Base });
         draft.markDeployed();
@@ -36,23 +41,43 @@ export async function deployStack(draft: Draft): Promise<Action> {
   };
 }
 
-function previewPlan({ Changes, Errors, Warnings }: StackPlan, warnings: string[] = []) {
-  return { objects: Changes, refusal: Errors.join("\n"), warning: [...new Set([...warnings, ...Warnings])].join("\n") };
+/** An empty plan can be confirmed too: it stores the text, or ends a deployment that runs or has failed. */
+function previewPlan({ Changes, Errors, Warnings }: StackPlan, effect: string, warnings: string[] = []) {
+  return {
+    objects: Changes.length ? Changes : undefined,
+    effect: Errors.length ? "" : Changes.length ? effect : "No object changes.",
+    refusal: Errors.join("\n"),
+    warning: [...new Set([...warnings, ...Warnings])].join("\n"),
+  };
 }
 
-/** Returns the warnings. The `platform` of the file takes precedence over those of the image. */
-async function pinImages(specs: ServiceSpec[]): Promise<string[]> {
+/**
+ * Returns the warnings. An unchanged tag keeps its deployed digest, so that an edit of one service replaces no other, even if its registry
+ * needs a login. The `platform` of the file takes precedence over those of the image.
+ */
+async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]> {
+  const filters = JSON.stringify({ label: [`${STACK_LABEL}=${stack}`] });
+  const deployed = await request<{ Spec: ServiceSpec }[]>("GET", withParams("/services", { filters }));
   const images = new Map<string, Awaited<ReturnType<typeof resolveImage>>>();
-  // A service with `build:` keeps the image that it has.
+  // The manager has given each service with `build:` its deployed image.
   for (const spec of specs.filter(({ Labels }) => !Labels?.["swarm.built"])) {
-    const { ContainerSpec, Placement } = spec.TaskTemplate;
-    const platforms = Placement?.Platforms;
-    if (!images.has(ContainerSpec.Image)) images.set(ContainerSpec.Image, await resolveImage(ContainerSpec.Image));
-    images.get(ContainerSpec.Image)!.pin(spec);
-    if (platforms?.length) Placement!.Platforms = platforms;
+    const container = spec.TaskTemplate.ContainerSpec;
+    const placement = (spec.TaskTemplate.Placement ??= {});
+    const chosen = placement.Platforms;
+    const old = deployed.find(({ Spec }) => Spec.Name === spec.Name)?.Spec.TaskTemplate;
+    if (old && hasImage(old.ContainerSpec.Image, container.Image)) {
+      container.Image = old.ContainerSpec.Image;
+      placement.Platforms = old.Placement?.Platforms;
+    } else {
+      if (!images.has(container.Image)) images.set(container.Image, await resolveImage(container.Image));
+      images.get(container.Image)!.pin(spec);
+    }
+    if (chosen?.length) placement.Platforms = chosen;
   }
   return [...images.values()].flatMap(({ warnings }) => warnings);
 }
+
+const hasImage = (pinned: string, image: string) => pinned === image || [image, `${image}:latest`].includes(pinned.split("@")[0]);
 
 export async function restoreStack(stack: string, to: number): Promise<Action> {
   const path = stackPath(stack, "rollback");
@@ -61,8 +86,7 @@ export async function restoreStack(stack: string, to: number): Promise<Action> {
     title: `Roll ${stack} back to revision ${to}`,
     verb: "Roll back",
     preview: () => ({
-      ...previewPlan(plan),
-      effect: "The numbers of replicas stay. No migration runs, and none is undone.",
+      ...previewPlan(plan, "The numbers of replicas stay. No migration runs, and none is undone."),
       command: command(`stack rollback --to ${to}`, stack),
       apply: () => request("POST", withParams(path, { to, base: plan.Base })).then(() => ({ path: pathTo("stacks", stack) })),
     }),

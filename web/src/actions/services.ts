@@ -22,6 +22,12 @@ function describeRollout({ Desired, Mode, Update }: ServiceRow, { Parallelism, O
   return { effect: `This replaces ${bound}${count(Desired, "task")}${pace}. ${order}`, warning };
 }
 
+function describeUpdate(row: ServiceRow, { Labels, UpdateConfig }: ServiceSpec) {
+  const canaries = Number(Labels?.["swarm.canary"]);
+  if (!canaries || !row.Desired) return describeRollout(row, UpdateConfig);
+  return { effect: `This starts ${count(canaries, "canary task")}. The other tasks stay until the promotion.` };
+}
+
 export async function scale(row: ServiceRow): Promise<Action> {
   const service = await inspect(row);
   const from = service.Spec.Mode.Replicated!.Replicas;
@@ -88,7 +94,7 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
     fields: { image: { label: "Image", value: from } },
     preview: ({ image }) => ({
       changes: [{ name: "Image", from, to: image, note: image === from ? "Tasks change only if the tag names another build by now." : "" }],
-      ...describeRollout(row, service.Spec.UpdateConfig),
+      ...describeUpdate(row, service.Spec),
       command: command("service update --image", image, row.Name),
       async apply() {
         const { pin, warnings } = await resolveImage(image);
@@ -110,7 +116,7 @@ export async function changeEnvironment(row: ServiceRow): Promise<Action> {
       const edit = editor.read(env);
       return {
         changes: edit.changes,
-        ...describeRollout(row, service.Spec.UpdateConfig),
+        ...describeUpdate(row, service.Spec),
         command: command("service update", edit.flags, row.Name),
         apply: () => updateSpec("service", service, (spec) => (spec.TaskTemplate.ContainerSpec.Env = edit.pairs)),
       };

@@ -142,7 +142,7 @@ export interface ServiceRow {
   Running: number;
   Desired: number;
   /** `Done` counts the running tasks with the current spec. */
-  Update: { State: UpdateState; Message: string; Done: number } | null;
+  Update: { State: UpdateState; Message: string; Done: number; HasCanary: boolean } | null;
   Usage: Usage;
   UpdatedAt: string;
 }

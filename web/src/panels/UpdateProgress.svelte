@@ -6,13 +6,15 @@
 
   let { service }: { service: ServiceRow } = $props();
   const done = $derived(service.Update?.Done ?? 0);
+  const hasCanary = $derived(service.Update?.HasCanary);
+  const verb = $derived(hasCanary ? "has a canary of" : service.Update?.State === "updating" ? "is updating to" : "is rolling back to");
 </script>
 
 <div class="row">
   <a class="grow" href={pathTo("services", service.Name)}>
     <strong>{service.Name}</strong>
-    <span class="muted">{service.Update?.State === "updating" ? "is updating" : "is rolling back"} to {service.Image}</span>
+    <span class="muted">{verb} {service.Image}</span>
   </a>
-  <span class="nowrap">{integer(done)} of {integer(service.Desired)}</span>
+  <span class="nowrap">{hasCanary ? "Awaits promotion" : `${integer(done)} of ${integer(service.Desired)}`}</span>
 </div>
 <Bar value={done} total={service.Desired} />

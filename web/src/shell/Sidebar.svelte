@@ -16,11 +16,12 @@
   let isMenuOpen = $state(false);
   let isSearching = $state(false);
   const problems = live("problems", () => ({ limit: 1 }));
-  const current = $derived(route.section === "tasks" ? "services" : route.section);
+  const current = $derived(route.section === "tasks" ? "services" : route.section === "editor" ? "stacks" : route.section);
 
   function onkeydown(event: KeyboardEvent) {
     const target = event.target as Element;
-    const isShortcut = event.key === "/" ? !target.matches("input, textarea") : event.key === "k" && (event.ctrlKey || event.metaKey);
+    const isShortcut =
+      event.key === "/" ? !target.matches("input, textarea, [contenteditable]") : event.key === "k" && (event.ctrlKey || event.metaKey);
     if (!isShortcut || target.closest("dialog, .xterm")) return;
     event.preventDefault();
     isSearching = true;

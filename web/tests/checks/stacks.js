@@ -45,6 +45,8 @@ async function deployFromEditor(page, checkAccessibility) {
   await byRole(page, "button", "Line 6").waitFor();
   await checkAccessibility(page);
   await paste(page, FILE);
+  // A slash elsewhere opens the search.
+  await page.keyboard.type(" # a/b");
   const dialog = await openDialog(page, "Show the plan");
   await see(dialog, "Create secret blog_key");
   await see(dialog, "Create service blog_web");
@@ -57,7 +59,7 @@ async function deployFromEditor(page, checkAccessibility) {
 async function updateFromEditor(page) {
   await page.reload();
   await follow(page, "Edit");
-  await see(page, "./key.txt");
+  await see(page, "# a/b");
   await page.getByLabel("Variables").fill("TAG=2");
   const dialog = await openDialog(page, "Show the plan");
   await see(dialog, /web:1\S*\s+→\s+\S*web:2/);
