@@ -40,10 +40,12 @@ fn with_pebble(cluster: &Cluster, check: impl FnOnce(&Pebble) -> Result<()>) -> 
 }
 
 fn serve_wildcard_from_secret(cluster: &Cluster) -> Result<()> {
-    create_self_signed(cluster, "wildcard", "DNS:*.example.com")?;
-    shell(cluster, "openssl rsa -traditional -in wildcard.key -out wildcard.rsa")?;
-    shell(cluster, "cat wildcard.pem wildcard.rsa | swarm secret create --label swarm.certificate wildcard -")?;
-    wait_for_https(cluster, "shop.example.com", "wildcard.pem")?;
+    for command in ["create --label swarm.certificate", "update"] {
+        create_self_signed(cluster, "wildcard", "DNS:*.example.com")?;
+        shell(cluster, "openssl rsa -traditional -in wildcard.key -out wildcard.rsa")?;
+        shell(cluster, &format!("cat wildcard.pem wildcard.rsa | swarm secret {command} wildcard -"))?;
+        wait_for_https(cluster, "shop.example.com", "wildcard.pem")?;
+    }
     wait_for_row(cluster, "shop.example.com shop 3/3 secret wildcard []")
 }
 

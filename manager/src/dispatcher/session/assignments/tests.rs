@@ -123,6 +123,7 @@ fn some_workers_are_listed_as_fallback_addresses() {
 #[test]
 fn a_node_gets_only_the_versions_of_its_tasks() {
     let mut world = World::default();
+    world.put(Actor::Operator, vec![Object::Node(Arc::new(swarm_fixtures::ready_node(node(1), "n1", Timestamp::default())))]);
     world.put(Actor::Operator, vec![payload(1), template(1), Object::Task(Arc::new(task(1, 1, 1, TaskState::Running)))]);
     let objects = |changes: Vec<Change>| {
         Vec::from_iter(changes.into_iter().filter_map(|change| if let Change::Put { object, .. } = change { Some(object) } else { None }))
