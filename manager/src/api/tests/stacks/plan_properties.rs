@@ -111,7 +111,7 @@ async fn the_plan_is_empty_after_each_generated_file() {
     let mut runner = TestRunner::deterministic();
     for round in 0..30 {
         let (world, deployer) = shop().await;
-        grant(&world, "--port 9000-9999").await;
+        grant(&world, "--port 0 --port 9000-9999 --port 9000-9999/udp").await;
         let client = if round % 2 == 0 { deployer } else { Client::admin(&world) };
         let mut request = Value::Null;
         for text in vec(any_file(), 4).new_tree(&mut runner).unwrap().current() {
@@ -126,15 +126,14 @@ async fn the_plan_is_empty_after_each_generated_file() {
 async fn the_plan_is_empty_after_each_example() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let folders = examples.read_dir().unwrap().map(|entry| entry.unwrap().path()).chain([examples.join("demo/shop")]);
-    let files = folders.filter(|folder| folder.is_dir()).flat_map(|folder| folder.read_dir().unwrap()).map(|entry| entry.unwrap().path());
-    let texts = files.filter(|file| file.extension().is_some_and(|end| end == "yml" || end == "yaml"));
-    let texts: Vec<_> = texts.map(|file| std::fs::read_to_string(file).unwrap()).filter(|text| text.contains("\nservices:")).collect();
-    assert!(texts.len() >= 7, "{texts:?}");
-    for text in texts {
-        let variables = |name: &str| text.contains(&format!("{name}:?")).then(|| "a.test".to_owned());
-        let read = |_: &Path| Ok(SECRET_VALUES[0].into());
-        let options = LoadOptions { variables: &variables, read: &read, interpolate: true, profiles: &[], budget: Budget::default() };
-        let source = Source { name: "example".into(), dir: "/srv".into(), text: text.replace("{external: true}", "{file: value}") };
+    let files: Vec<_> = folders.map(|folder| folder.join("stack.yml")).filter(|file| file.exists()).collect();
+    assert!(files.len() >= 7, "{files:?}");
+    for file in files {
+        // The walkthroughs create the secrets.
+        let text = std::fs::read_to_string(&file).unwrap().replace("{external: true}", "{file: missing}");
+        let read = |path: &Path| Ok(std::fs::read(path).unwrap_or_else(|_| SECRET_VALUES[0].into()));
+        let options = LoadOptions { variables: &|_| None, read: &read, interpolate: true, profiles: &[], budget: Budget::default() };
+        let source = Source { name: file.display().to_string(), dir: file.parent().unwrap().to_owned(), text };
         let mut stack = swarm_compose::load(&[source], &options).unwrap().stack("shop", &options).unwrap();
         // The nodes of the test have neither the labels nor the resources that the examples ask for.
         for task in stack.spec.services.iter_mut().map(|service| &mut service.spec.task_template) {
