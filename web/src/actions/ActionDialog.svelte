@@ -31,6 +31,12 @@
     }
   });
 
+  function show(node: HTMLDialogElement) {
+    node.showModal();
+    // The focus would scroll past a long plan.
+    node.scrollTop = 0;
+  }
+
   async function apply(event: SubmitEvent) {
     event.preventDefault();
     isApplying = true;
@@ -52,7 +58,7 @@
 
 <dialog
   bind:this={element}
-  {@attach (node) => node.showModal()}
+  {@attach show}
   aria-labelledby="action-title"
   oncancel={(event) => isApplying && event.preventDefault()}
   onclose={() => (dialog.action = undefined)}

@@ -47,7 +47,7 @@ function previewPlan({ Changes, Errors, Warnings }: StackPlan, effect: string, w
     objects: Changes.length ? Changes : undefined,
     effect: Errors.length ? "" : Changes.length ? effect : "No object changes.",
     refusal: Errors.join("\n"),
-    warning: [...new Set([...warnings, ...Warnings])].join("\n"),
+    warning: [...new Set([...Warnings, ...warnings])].join("\n"),
   };
 }
 

@@ -68,7 +68,7 @@ export async function updatePayload(kind: "secret" | "config", { ID, Name, UsedB
           : "No service uses it."
       }`,
       command: command(`${kind} update`, Name, "FILE"),
-      apply: () => updateSpec(kind, stored, (spec) => (spec.Data = encodeText(data))),
+      apply: () => updateSpec(kind, stored, (spec) => (spec.Data = encodeText(data)), { follow: "true" }),
     }),
   };
 }

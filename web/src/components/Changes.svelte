@@ -20,7 +20,7 @@
 
 <style>
   dl {
-    grid-template-columns: fit-content(45%) minmax(0, 1fr);
+    grid-template-columns: fit-content(55%) minmax(0, 1fr);
     padding: 10px 12px;
     border-radius: 8px;
   }

@@ -19,6 +19,7 @@ pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>
     let mut shown = specs.clone();
     shown.iter_mut().for_each(|spec| view.redact(&mut spec.task_template));
     let mut changes = diff_fields(&shown[0], &shown[1]);
+    changes.iter_mut().for_each(add_units);
     if shown != specs {
         let mut hidden: BTreeSet<_> = diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
         for change in &changes {
@@ -33,6 +34,26 @@ pub fn diff_services(view: &View, old: VersionedSpec<'_>, new: VersionedSpec<'_>
     let versions = diff_fields(&versions_by_path(old), &versions_by_path(new));
     changes.extend(versions.into_iter().filter(|change| change.old.is_some() && change.new.is_some()));
     changes
+}
+
+/// Writes sizes, durations and cores as a stack file does. It never rounds, so different values stay different.
+fn add_units(FieldChange { path, old, new }: &mut FieldChange) {
+    let mut keys = path.trim_start_matches("TaskTemplate.").trim_start_matches("ContainerSpec.").split('.');
+    let (base, units): (i64, _) = match (keys.next(), keys.next_back()) {
+        (Some("Resources"), Some("MemoryBytes")) => (1024, ["B", "KiB", "MiB", "GiB"]),
+        (Some("Resources"), Some("NanoCPUs")) => (1000, [" nanocores", " microcores", " millicores", " cores"]),
+        (Some("StopGracePeriod"), None)
+        | (Some("Healthcheck"), Some("Interval" | "Timeout" | "StartPeriod" | "StartInterval"))
+        | (Some("RestartPolicy" | "UpdateConfig" | "RollbackConfig"), Some("Delay" | "Monitor" | "Window")) => {
+            (1000, ["ns", "us", "ms", "s"])
+        }
+        _ => return,
+    };
+    for text in old.iter_mut().chain(new) {
+        let Ok(value) = text.parse::<i64>() else { continue };
+        let power = (1..4).rfind(|power| value % base.pow(*power) == 0).unwrap_or(0);
+        *text = format!("{}{}", value / base.pow(power), units[power as usize]);
+    }
 }
 
 /// A network that no longer exists keeps its id.

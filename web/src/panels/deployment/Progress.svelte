@@ -8,6 +8,7 @@
   import { pathTo } from "../../lib/router.svelte";
 
   let { deployment }: { deployment: Deployment } = $props();
+  const repeatsService = $derived(deployment.Services.some(({ Name, Message }) => deployment.Message === `service ${Name}: ${Message}`));
 </script>
 
 <section class="card" aria-label="Deployment">
@@ -15,7 +16,7 @@
     <li class="row wrap">
       <h2>Deployment of revision {deployment.Revision}</h2>
       <Status state={deployment.Outcome} />
-      <span class="muted"><Prose text={deployment.Message} /></span>
+      {#if !repeatsService}<span class="muted"><Prose text={deployment.Message} /></span>{/if}
     </li>
     {#each deployment.Services as { Name, ID, Phase, Ready, Desired, Message, FailedTask } (Name)}
       <li>

@@ -43,6 +43,16 @@ async fn only_a_changed_spec_is_a_revision_and_a_rollback_keeps_the_count() {
 }
 
 #[tokio::test]
+async fn a_diff_has_the_units_of_a_stack_file() {
+    let (_world, deployer) = shop().await;
+    allowed(deployer.create(&service("shop_x")).await);
+    let with_limit = |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(1 << 28));
+    allowed(deployer.update("shop_x", "", |spec| with_container(with_limit(spec), "StopGracePeriod", json!(1_500_000_000))).await);
+    let fields = &allowed(deployer.get(&format!("{PATH}/diff")).await)[0]["Fields"];
+    assert_eq!([field(fields, "/Old"), field(fields, "/New")], [["10s", "512MiB"], ["1500ms", "256MiB"]]);
+}
+
+#[tokio::test]
 async fn the_history_is_bounded_keeps_the_last_success_and_ends_with_its_service() {
     let (world, deployer) = shop().await;
     allowed(deployer.create(&with(service("shop_x"), REPLICAS, json!(0))).await);
