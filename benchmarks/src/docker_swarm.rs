@@ -8,13 +8,26 @@ use swarm_testkit::{Cluster, Host, Request, until};
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Our manager already listens on port 2377 of these hosts.
 const PORT: u16 = 2477;
+/// Our networks have the same VXLAN ids on port 4789.
+const DATA_PATH_PORT: &str = "4889";
 const REGISTRY_PORT: u16 = 5000;
 
 /// Forms a Docker swarm of the hosts' engines. The first `managers` hosts are managers, and the first host is the leader.
 pub fn form(cluster: &Cluster, managers: u8) -> Result<()> {
     let first = cluster.host(1);
     let address = |host: &Host| format!("{}:{PORT}", host.ip());
-    first.docker(&["swarm", "init", "--advertise-addr", &address(first), "--listen-addr", &address(first)])?.ok()?;
+    first
+        .docker(&[
+            "swarm",
+            "init",
+            "--data-path-port",
+            DATA_PATH_PORT,
+            "--advertise-addr",
+            &address(first),
+            "--listen-addr",
+            &address(first),
+        ])?
+        .ok()?;
     let count = cluster.testbed().hosts().len();
     for host in &cluster.testbed().hosts()[1..] {
         let role = if host.number() <= managers { "manager" } else { "worker" };

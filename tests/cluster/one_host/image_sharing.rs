@@ -386,7 +386,9 @@ fn a_stack_returns_to_an_old_build(cluster: &Cluster) -> Result<()> {
     cluster.wait_ready(2, 1)?;
     cluster.until("the new manager", LONG_TIMEOUT, || cluster.swarm(3, &["node", "ls"])?.ok())?;
     build(cluster, 3, "source", 0)?;
-    let file = "services: {app: {build: build/source, deploy: {mode: global, update_config: {parallelism: 0, monitor: 1ms}}}}";
+    let app = "{build: build/source, deploy: {mode: global, update_config: {parallelism: 0, monitor: 1ms}}}";
+    // The history ends with the last service of a stack.
+    let file = format!("services: {{app: {app}, idle: {{image: 'localhost/idle', deploy: {{replicas: 0}}}}}}");
     fs::write(cluster.host(3).dir().join("stack.yml"), file)?;
     for version in 1..=2 {
         sh(cluster, 3, &format!("echo {version} >build/source/version; $SWARM stack deploy --build -c stack.yml old"))?.ok()?;

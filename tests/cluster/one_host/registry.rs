@@ -85,7 +85,7 @@ impl Registry {
         let config = json!({
             "version": "0.1",
             "storage": {"filesystem": {"rootdirectory": dir.join("data")}},
-            "http": {"addr": address(cluster)},
+            "http": {"addr": "0.0.0.0:5000"},
             "auth": {"htpasswd": {"realm": "bed", "path": dir.join("htpasswd")}},
         });
         // JSON is YAML.
@@ -310,8 +310,10 @@ fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["sealed"])
 }
 
+/// BuildKit ignores a subnet in `--insecure-registry`, but uses plain HTTP on the loopback address.
 fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
-    let build = json!({"pull": true, "dockerfile_inline": format!("FROM {}\nCOPY stack.yml /", image(cluster, "1"))});
+    write_config(cluster, "build-login", &json!({"auths": {"127.0.0.1:5000": {"auth": LOGIN}}}))?;
+    let build = json!({"pull": true, "dockerfile_inline": "FROM 127.0.0.1:5000/private:1\nCOPY stack.yml /"});
     let file = json!({"services": {"app": {"build": build, "deploy": {"replicas": 0}}}});
     let dir = cluster.host(1).dir().join("source");
     fs::create_dir(&dir)?;
@@ -319,7 +321,7 @@ fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
     let plan = |flags: &str| super::image_sharing::sh(cluster, 1, &format!("$SWARM {flags} stack plan --build -c source/stack.yml built"));
     let refused = plan("")?;
     ensure!(refused.code() == Some(1) && refused.stderr.contains("failed to build"), "{refused}");
-    let built = plan("--config login")?;
+    let built = plan("--config build-login")?;
     ensure!(built.code() == Some(2), "{built}");
     Ok(())
 }

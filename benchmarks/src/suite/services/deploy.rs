@@ -16,7 +16,7 @@ use swarm_testkit::{Cluster, Host, Request, SLEEP, Testbed, WEB_1, bin_dir, dock
 pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "deploy", title: "From the source to the cluster, and the plan of a stack", run };
 
 const PLANNED_SERVICES: usize = 200;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The update policy is the default: one task at a time, which stops before its successor starts.
@@ -122,11 +122,12 @@ impl System {
     fn deploy_version(&self, cluster: &Cluster, round: usize) -> Result<Duration> {
         // The systems share the build cache, so each has its own text.
         let version = format!("{} {round}", self.stack);
+        let old = cluster.testbed().hosts().iter().map(|host| self.healthy_container(host)).collect::<Result<Vec<_>>>()?;
         let started_at = Instant::now();
         fs::write(cluster.host(1).dir().join("source/version"), &version)?;
         let submitted = self.sh(cluster, self.deploy_source)?;
         for host in cluster.testbed().hosts() {
-            while let Err(error) = self.check_replica(cluster, host, &version) {
+            while let Err(error) = self.check_replica(cluster, host, &old, &version) {
                 ensure!(started_at.elapsed() < TIMEOUT, "{} on {}: {error:#}", self.stack, host.name());
                 thread::sleep(POLL_INTERVAL);
             }
@@ -138,13 +139,18 @@ impl System {
         Ok(time)
     }
 
-    fn check_replica(&self, cluster: &Cluster, host: &Host, version: &str) -> Result<()> {
-        let mut curl = cluster.testbed().outside_command("curl");
-        curl.args(["--silent", "--max-time", "0.2", &format!("http://{}:{}/version", host.ip(), self.port)]);
-        ensure!(swarm_testkit::run(curl)?.stdout == version, "another response");
-        let filters = json!({"name": [self.stack], "health": ["healthy"]}).to_string();
-        let healthy = host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?;
-        healthy.get(0).map(drop).context("not healthy")
+    fn check_replica(&self, cluster: &Cluster, host: &Host, old: &[Value], version: &str) -> Result<()> {
+        let id = self.healthy_container(host)?;
+        ensure!(!id.is_null() && !old.contains(&id), "no new container is healthy");
+        let response = cluster.testbed().http_get_from_outside((host.ip(), self.port), "/version")?;
+        ensure!(response.body == version.as_bytes(), "another version responds");
+        Ok(())
+    }
+
+    /// Returns the id, or null.
+    fn healthy_container(&self, host: &Host) -> Result<Value> {
+        let filters = json!({"name": [format!("{}_web", self.stack)], "health": ["healthy"]}).to_string();
+        Ok(host.docker_api(&Request::get("/containers/json").query("filters", &filters))?.json()?[0]["Id"].clone())
     }
 
     fn sh(&self, cluster: &Cluster, script: &str) -> Result<Duration> {
