@@ -94,7 +94,7 @@ impl Tracker {
 
     /// Whether every task has passed its health check or has run for the monitoring period. A running update may still be rolled back, so
     /// its tasks do not count as stable.
-    fn are_tasks_stable(&self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, now: Duration) -> bool {
+    pub(super) fn are_tasks_stable(&self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, now: Duration) -> bool {
         let leader_now = self.changed_at.unwrap_or_default().after(now);
         let is_stable = |task: &Task| is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor();
         let is_live = |task: &&Task| !task.status.state.is_terminal() && task.node_id.is_none_or(|node| active.contains(node.as_str()));

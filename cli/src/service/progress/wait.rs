@@ -4,6 +4,7 @@ use super::canary::observe_canary;
 use super::failures::{FailureCounter, describe_failure};
 use super::message::ProgressMessage;
 use super::screen::Screen;
+use super::slots::is_running;
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
@@ -174,11 +175,16 @@ impl<'a> ServiceWait<'a> {
         tasks.retain(|task| canary.tasks.contains(&task.id) == awaits_canary);
         // The cluster keeps restarting these tasks, as it does outside of an update.
         let service = Service { update_status: None, ..service.clone() };
+        let running = tasks.iter().filter(|task| is_running(task));
+        let nodes = running.clone().filter_map(|task| Some(task.node_id?.to_string())).collect();
+        let desired = if awaits_canary { canary.canary.desired } else { canary.stable.desired };
+        let are_verified =
+            running.count() as u64 >= desired && self.tracker.are_tasks_stable(&service, &tasks, &nodes, self.start.elapsed());
         Ok(match self.failures.observe_tasks(&service, &tasks, self.failures_max) {
             Some(reason) => {
                 PollOutcome::Failed(CliError::new(format!("service {} did not converge during its canary: {reason}", self.name)))
             }
-            None => observe_canary(self.name, canary, awaits_canary, &tasks, messages),
+            None => observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages),
         })
     }
 

@@ -25,7 +25,7 @@ pub enum CanaryError {
     Privileged,
     #[error("service {0} has no canary")]
     Absent(String),
-    #[error("cannot promote the canary: {running} of its {desired} tasks run")]
+    #[error("cannot promote the canary: {running} of its {desired} tasks run steadily")]
     NotRunning { running: u64, desired: u64 },
 }
 

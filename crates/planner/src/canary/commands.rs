@@ -1,9 +1,11 @@
 //! Starts, promotes and rolls back a canary by changing its service.
 
 use super::{CanaryError, canary_count, canary_tasks, check_canary_spec, count_running_slots};
-use crate::{allocator::endpoints::endpoint_after, service_status::replicas, spec_diff::SpecDiff, template::new_template};
+use crate::{
+    allocator::endpoints::endpoint_after, defaults::UPDATE_MONITOR, service_status::replicas, spec_diff::SpecDiff, template::new_template,
+};
 use std::{sync::Arc, time::Duration};
-use swarm_state::{Canary, Change, Object, Service, State, StoredSpec};
+use swarm_state::{Canary, Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};
 
 /// Begins the message of an automatic rollback.
@@ -38,7 +40,9 @@ pub fn promote_canary(state: &State, service: &Service, now: Timestamp) -> Resul
     if service.canary.is_none() {
         return Err(CanaryError::Absent(service.current.spec.name.clone()));
     }
-    let running = count_running_slots(canary_tasks(state, service));
+    // A task in a crash loop runs for a moment after each restart.
+    let is_steady = |task: &&Task| task.failures.is_empty() || task.running_since.is_some_and(|since| now.since(since) >= UPDATE_MONITOR);
+    let running = count_running_slots(canary_tasks(state, service).filter(is_steady));
     let desired = canary_count(service);
     if running < desired {
         return Err(CanaryError::NotRunning { running, desired });

@@ -58,6 +58,7 @@ fn each_task_keeps_its_version_over_failures_and_drains() {
     world.report("web.2", TaskState::Failed);
     world.report("web.4", TaskState::Failed);
     assert_eq!(versions(&mut world), "1 1 1 *2");
+    assert_eq!(world.promote("web"), Err(CanaryError::NotRunning { running: 0, desired: 1 }), "it has just restarted");
     world.drain("n1");
     assert_eq!(versions(&mut world), "1 1 1 *2");
     world.down("n2");
