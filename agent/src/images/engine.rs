@@ -12,14 +12,13 @@ use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 use swarm_protocol::images::ImageList;
 use swarm_types::Timestamp;
-use tokio::{io::AsyncRead, sync::mpsc, time::timeout};
-use tokio_util::io::ReaderStream;
+use tokio::{sync::mpsc, time::timeout};
+use tokio_stream::wrappers::ReceiverStream;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The classic store writes the whole archive to disk before it responds to a save. It unpacks all layers before it completes a load.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1800);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const CONTEXT_CHUNK_BYTES: usize = 256 << 10;
 const CONCURRENT_INSPECTIONS_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -141,8 +140,8 @@ impl ImageEngine {
     }
 
     /// Has no time limit, because the engine responds only after the client has sent the whole context.
-    pub(super) async fn build(&self, query: &str, context: impl AsyncRead + Send + 'static) -> Result<Incoming, ImageError> {
-        let body = StreamBody::new(ReaderStream::with_capacity(context, CONTEXT_CHUNK_BYTES).map_ok(Frame::data));
+    pub(super) async fn build(&self, query: &str, context_rx: mpsc::Receiver<std::io::Result<Bytes>>) -> Result<Incoming, ImageError> {
+        let body = StreamBody::new(ReceiverStream::new(context_rx).map_ok(Frame::data));
         let request = Request::post(format!("/build?{query}")).header(header::HOST, "docker");
         let request = request.header(header::CONTENT_TYPE, "application/x-tar").body(body).map_err(std::io::Error::other)?;
         self.stream_of(backend::send(&self.0, request).await?).await

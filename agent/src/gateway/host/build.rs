@@ -6,6 +6,7 @@ use crate::gateway::http::{
     target::{Target, parameter},
 };
 use crate::{chain, images::Images};
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -15,12 +16,16 @@ use std::{io, time::Duration};
 use swarm_protocol::images::ImageName;
 use swarm_types::{deploy::BuildEvent, limits::REQUEST_BYTES_MAX};
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _},
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _},
     sync::mpsc,
     time::timeout,
 };
-use tokio_util::{io::StreamReader, task::AbortOnDropHandle};
+use tokio_util::{
+    io::{ReaderStream, StreamReader},
+    task::AbortOnDropHandle,
+};
 
+const CHUNK_BYTES: usize = 256 << 10;
 /// The build waits for a client that lags by this many events.
 const QUEUED_EVENTS_MAX: usize = 64;
 /// Only a write reveals that the client of a silent build is gone.
@@ -39,7 +44,8 @@ pub(crate) async fn build_image(images: Option<Images>, request: Request<Incomin
     let build = serde_json::from_slice(&line).map_err(invalid_request)?;
     let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
     let building = AbortOnDropHandle::new(tokio::spawn(async move {
-        let result = images.build(&tags, build, body, &events_tx).await;
+        let (context_tx, context_rx) = mpsc::channel(1);
+        let (result, ()) = tokio::join!(images.build(&tags, build, context_rx, &events_tx), receive_context(body, context_tx));
         events_tx.send(result.map_or_else(|error| BuildEvent::Error(chain(&error)), BuildEvent::Built)).await
     }));
     let events = stream::unfold((events_rx, building), async |(mut events_rx, building)| {
@@ -50,6 +56,14 @@ pub(crate) async fn build_image(images: Option<Images>, request: Request<Incomin
         Response::new(StreamBody::new(events.map(|event| Ok(Frame::data(format!("{}\n", json!(event)).into())))).boxed_unsync());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
+}
+
+/// Reads to the end even after the build has failed, because a client whose upload breaks may not read the reason.
+async fn receive_context(body: impl AsyncRead + Unpin, context_tx: mpsc::Sender<io::Result<Bytes>>) {
+    let mut chunks = ReaderStream::with_capacity(body, CHUNK_BYTES);
+    while let Some(chunk) = chunks.next().await {
+        drop(context_tx.send(chunk).await);
+    }
 }
 
 /// The nodes would look for a digest under the name of a registry only in that registry.

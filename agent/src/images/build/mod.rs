@@ -7,6 +7,7 @@ mod protobuf;
 mod session;
 
 use super::{ImageError, Images, config::ImageConfig};
+use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use progress::BuildProgress;
@@ -18,10 +19,7 @@ use swarm_types::{
     Platform,
     deploy::{BuildEvent, BuildRequest, BuiltImage},
 };
-use tokio::{
-    io::{AsyncBufReadExt as _, AsyncRead},
-    sync::mpsc,
-};
+use tokio::{io::AsyncBufReadExt as _, sync::mpsc};
 use tokio_util::io::StreamReader;
 
 const SHARING_IS_OFF: &str = "--image-sharing is off in this swarm, so the image runs only on the manager that builds it";
@@ -32,7 +30,7 @@ impl Images {
         &self,
         tags: &[ImageName],
         request: BuildRequest,
-        context: impl AsyncRead + Send + 'static,
+        context_rx: mpsc::Receiver<io::Result<Bytes>>,
         events_tx: &mpsc::Sender<BuildEvent>,
     ) -> Result<BuiltImage, ImageError> {
         if let Some(tag) = tags.first()
@@ -43,7 +41,7 @@ impl Images {
         let session_id = format!("{:032x}", rand::random::<u128>());
         let query = engine_query(tags, &request, &session_id);
         let _session = session::open(&self.engine.0, &session_id, request).await?;
-        let id = follow_build(self.engine.build(&query, context).await?, events_tx).await?;
+        let id = follow_build(self.engine.build(&query, context_rx).await?, events_tx).await?;
         let image = self.engine.inspect(&id).await?.ok_or(ImageError::Missing(id))?;
         let mut digest = String::new();
         for tag in tags {
