@@ -246,6 +246,9 @@ impl Api {
                 let suggestion = self.suggest_name(&[collection], name).await;
                 Err(CliError::new(format!("{}{suggestion}", CliError::from(error))))
             }
+            (Err(error), _) if path.starts_with("/swarm/stacks/") || path.starts_with("/swarm/services/") => {
+                Err(explain_missing_endpoint(error))
+            }
             (response, _) => Ok(response?),
         }
     }
@@ -303,6 +306,16 @@ pub(crate) struct SwarmSection {
 
 pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
     decode_response(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
+}
+
+/// Replaces dockerd's response to a path that only the agent serves.
+pub(crate) fn explain_missing_endpoint(error: ClientError) -> CliError {
+    match error {
+        ClientError::Api(error) if error.message == "page not found" => {
+            "this command needs swarm-agent, but the daemon is a Docker engine: check DOCKER_HOST, or use the docker CLI".into()
+        }
+        error => error.into(),
+    }
 }
 
 fn authorized(request: RequestBuilder, auth: Option<&RegistryAuth>) -> RequestBuilder {

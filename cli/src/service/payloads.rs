@@ -74,7 +74,7 @@ async fn resolve_ids(kind: &str, given: &[FileFlag], cli: &Cli) -> CliResult<BTr
 }
 
 /// Returns the ids of the existing secrets or configs among `names`. Sends no request if `names` is empty.
-pub(crate) async fn ids_by_name(kind: &str, names: impl Iterator<Item = &str>, cli: &Cli) -> CliResult<BTreeMap<String, String>> {
+async fn ids_by_name(kind: &str, names: impl Iterator<Item = &str>, cli: &Cli) -> CliResult<BTreeMap<String, String>> {
     let mut filters = Filters::default();
     let mut names = names.peekable();
     if names.peek().is_none() {

@@ -114,7 +114,10 @@ fn an_empty_stack_and_a_docker_engine_are_reported() {
     assert_eq!(daemon.run("stack rm empty s"), CliOutput { out: "Removing service s_web\n".into(), err: err.into(), code: 0 });
     assert_eq!(daemon.run("stack services empty"), CliOutput { out: String::new(), err: err.into(), code: 0 });
     assert_eq!(daemon.run("stack ps empty"), CliOutput::failed(1, "nothing found in stack: empty"));
-    assert!(FakeDaemon::new(|_| None).run("stack rm s").err.contains("the daemon is a Docker engine"));
+    assert_eq!(daemon.run("stack ls"), CliOutput::ok("NAME      SERVICES\n"));
+    for line in ["stack rm s", "stack history s"] {
+        assert!(FakeDaemon::new(|_| None).run(line).err.contains("the daemon is a Docker engine"), "{line}");
+    }
 }
 
 #[test]
