@@ -3,9 +3,8 @@
 //! A writer only raises the number of [`Service::revision`]. Applying then moves the replaced spec into the history, so the log carries no
 //! copy of it and the history cannot fall behind its service.
 
-use crate::{Service, State, StoredSpec};
+use crate::{Service, StoredSpec};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use swarm_types::{
     ServiceId, Timestamp,
     deploy::{Outcome, Revision},
@@ -49,23 +48,15 @@ impl Service {
     }
 }
 
-impl State {
-    /// Returns the revisions of a service before its current one, oldest first.
-    #[must_use]
-    pub fn former_revisions(&self, id: ServiceId) -> &[ServiceRevision] {
-        self.service_histories.get(&id).map_or(&[], |history| &history.revisions)
-    }
-
-    pub(crate) fn archive_revision(&mut self, old: &Service, new: &Service) {
-        if new.revision.index <= old.revision.index {
-            return;
-        }
-        let mut revisions = self.former_revisions(old.id).to_vec();
+impl ServiceHistory {
+    /// Returns `None` unless `new` starts a revision.
+    pub(crate) fn after_change(former: &[ServiceRevision], old: &Service, new: &Service) -> Option<Self> {
+        let mut revisions = (new.revision.index > old.revision.index).then(|| former.to_vec())?;
         revisions.push(old.current_revision(new.revision.replaced_outcome));
         if revisions.len() > FORMER_REVISIONS_MAX {
             let last_success = revisions.iter().rposition(|revision| revision.api.outcome == Outcome::Succeeded);
             revisions.remove(usize::from(last_success == Some(0)));
         }
-        self.service_histories.insert(old.id, Arc::new(ServiceHistory { service: old.id, revisions }));
+        Some(Self { service: old.id, revisions })
     }
 }

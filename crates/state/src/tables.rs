@@ -121,6 +121,12 @@ impl State {
         self.services.named(name)
     }
 
+    /// Returns the revisions of a service before its current one, oldest first.
+    #[must_use]
+    pub fn former_revisions(&self, id: ServiceId) -> &[crate::ServiceRevision] {
+        self.service_histories.get(&id).map_or(&[], |history| &history.revisions)
+    }
+
     pub fn services(&self) -> impl DoubleEndedIterator<Item = &Arc<Service>> {
         self.services.values()
     }
@@ -391,7 +397,9 @@ impl State {
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
-                    self.archive_revision(old, &new);
+                    if let Some(history) = crate::ServiceHistory::after_change(self.former_revisions(old.id), old, &new) {
+                        self.service_histories.insert(old.id, Arc::new(history));
+                    }
                 }
                 if old.as_ref().is_none_or(|old| old.endpoint != new.endpoint) {
                     if let Some(old) = &old {
