@@ -2,8 +2,8 @@
 //!
 //! Invariant: the result is pinned by the id that the build reports, so a concurrent build under the same tag cannot replace it.
 
+mod messages;
 mod progress;
-mod protobuf;
 mod session;
 
 use super::{ImageError, Images, config::ImageConfig};

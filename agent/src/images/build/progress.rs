@@ -1,22 +1,12 @@
 //! Converts the status messages of BuildKit to lines of text.
 
-use super::protobuf::{fields, has_field, text_field};
+use super::messages::BuildStatus;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use prost::Message as _;
 use std::{
     collections::{HashMap, HashSet},
     io,
 };
-
-// The fields of `moby.buildkit.v1.StatusResponse` and of its parts.
-const STATUS_VERTEXES: usize = 1;
-const STATUS_LOGS: usize = 3;
-const STATUS_WARNINGS: usize = 4;
-const DIGEST: usize = 1;
-const VERTEX_NAME: usize = 3;
-const VERTEX_CACHED: usize = 4;
-const VERTEX_STARTED: usize = 5;
-const LOG_TEXT: usize = 4;
-const WARNING_TEXT: usize = 3;
 
 /// Numbers the steps, because they run concurrently.
 #[derive(Default)]
@@ -30,23 +20,22 @@ pub(super) struct BuildProgress {
 impl BuildProgress {
     /// Returns the new lines of a status in base64.
     pub(super) fn describe(&mut self, status: &str) -> io::Result<String> {
-        let status = STANDARD.decode(status).map_err(io::Error::other)?;
+        let status = BuildStatus::decode(&*STANDARD.decode(status).map_err(io::Error::other)?)?;
         let mut text = String::new();
-        for vertex in fields(&status, STATUS_VERTEXES).filter(|vertex| has_field(vertex, VERTEX_STARTED)) {
-            for state in [text_field(vertex, VERTEX_NAME).as_str(), if has_field(vertex, VERTEX_CACHED) { "CACHED" } else { "" }] {
-                let lines = self.number_lines(vertex, state);
+        for vertex in status.vertexes.iter().filter(|vertex| vertex.started.is_some()) {
+            for state in [&vertex.name[..], if vertex.cached { b"CACHED" } else { b"" }] {
+                let lines = self.number_lines(&vertex.digest, state);
                 text.extend(self.printed.insert(lines.clone()).then_some(lines));
             }
         }
-        for (list, field) in [(STATUS_LOGS, LOG_TEXT), (STATUS_WARNINGS, WARNING_TEXT)] {
-            text.extend(fields(&status, list).map(|entry| self.number_lines(entry, &text_field(entry, field))));
-        }
+        text.extend(status.logs.iter().map(|log| self.number_lines(&log.vertex, &log.text)));
+        text.extend(status.warnings.iter().map(|warning| self.number_lines(&warning.vertex, &warning.text)));
         Ok(text)
     }
 
-    fn number_lines(&mut self, entry: &[u8], text: &str) -> String {
+    fn number_lines(&mut self, vertex: &str, text: &[u8]) -> String {
         let next = self.numbers.len() + 1;
-        let number = self.numbers.entry(text_field(entry, DIGEST)).or_insert(next);
-        Vec::from_iter(text.lines().map(|line| format!("#{number} {line}\n"))).concat()
+        let number = self.numbers.entry(vertex.to_owned()).or_insert(next);
+        Vec::from_iter(String::from_utf8_lossy(text).lines().map(|line| format!("#{number} {line}\n"))).concat()
     }
 }

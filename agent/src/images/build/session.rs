@@ -2,7 +2,7 @@
 //!
 //! BuildKit ignores the credentials in the headers of a build. Without a session it fails at each registry that asks for authentication.
 
-use super::protobuf::{encode_field, text_field};
+use super::messages::CredentialsResponse;
 use crate::{
     backend::{self, Endpoint},
     images::ImageError,
@@ -17,6 +17,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioExecutor;
+use prost::Message as _;
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 use swarm_types::deploy::BuildRequest;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ const CALL_BYTES_MAX: usize = 64 << 10;
 /// A flag for compression and the length precede each message.
 const PREFIX_BYTES: usize = 5;
 /// The health status `SERVING`.
-const SERVING: [u8; 2] = [0x08, 1];
+const SERVING: u32 = 1;
 
 #[derive(Clone, Copy)]
 enum GrpcStatus {
@@ -75,7 +76,8 @@ async fn serve_call(
 ) -> io::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
     let (head, body) = call.into_parts();
     let body = Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
-    let result = respond(head.uri.path(), &text_field(body.get(PREFIX_BYTES..).unwrap_or_default(), 1), &build);
+    let name = Vec::decode(body.get(PREFIX_BYTES..).unwrap_or_default())?;
+    let result = respond(head.uri.path(), &String::from_utf8_lossy(&name), &build);
     let mut frames = Vec::new();
     if let Ok(message) = &result {
         let length = u32::try_from(message.len()).map_err(io::Error::other)?;
@@ -89,16 +91,17 @@ async fn serve_call(
         .map_err(io::Error::other)
 }
 
+/// prost treats a plain value as a message with the single field 1.
 fn respond(method: &str, name: &str, build: &BuildRequest) -> Result<Vec<u8>, GrpcStatus> {
     match method {
-        CHECK_HEALTH => Ok(SERVING.into()),
+        CHECK_HEALTH => Ok(SERVING.encode_to_vec()),
         GET_CREDENTIALS => {
             // The host of the default registry is a subdomain of its name.
             let domain = if name.ends_with(".docker.io") { "docker.io" } else { name };
             let login = build.logins.get(domain).cloned().unwrap_or_default();
-            Ok([encode_field(1, login.username.as_bytes()), encode_field(2, login.secret.bytes())].concat())
+            Ok(CredentialsResponse { secret: login.secret.bytes().to_vec(), username: login.username }.encode_to_vec())
         }
-        GET_SECRET => build.secrets.get(name).map(|secret| encode_field(1, secret.bytes())).ok_or(GrpcStatus::NotFound),
+        GET_SECRET => build.secrets.get(name).map(|secret| secret.bytes().to_vec().encode_to_vec()).ok_or(GrpcStatus::NotFound),
         _ => Err(GrpcStatus::Unimplemented),
     }
 }
