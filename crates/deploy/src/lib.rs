@@ -7,15 +7,17 @@
 //! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
 
 mod deployment;
+mod diff;
 mod history;
 mod order;
 mod plan;
 mod service_history;
 
 pub use deployment::*;
+pub use diff::{diff_services, with_network_names};
 pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, stack_history, stack_source,
 };
 pub use order::{OrderError, deploy_order};
-pub use plan::{count_tasks, describe_removal, describe_service, diff_services, with_network_names};
+pub use plan::{count_tasks, describe_removal, describe_service};
 pub use service_history::{diff_service_revisions, restored_spec};

@@ -1,6 +1,6 @@
 //! Compares the revisions of a service, and prepares the return to one.
 
-use crate::{history::RevisionError, plan::diff_services};
+use crate::{diff::diff_services, history::RevisionError};
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_planner::{is_same_revision, service_revisions};

@@ -466,7 +466,7 @@ impl World {
         self.converge()?;
         self.record_event("a service update has completed".to_owned());
         if self.has_deployment {
-            self.check_deployment()?;
+            deployments::check_deployment(self)?;
         } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }

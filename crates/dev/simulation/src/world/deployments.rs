@@ -101,85 +101,83 @@ impl DeploymentTrace {
     }
 }
 
-impl World {
-    pub(super) fn check_deployment(&mut self) -> Result<(), String> {
-        self.is_fault_free = false;
-        self.deploy(Images::all(OLD), 1, 0, |_| Ok(()))?;
-        self.require_revision(OLD)?;
-        let good = Images::all(NEW);
-        let images = [good, Images { migrate: BROKEN, ..good }, Images { worker: BROKEN, ..good }][self.rng.below(3)];
-        let mut trace = DeploymentTrace::default();
-        let outcome = self.deploy(images, 2, CRASHES_MAX, |state| trace.check(state))?;
-        let is_broken = images.migrate == BROKEN || images.worker == BROKEN;
-        match outcome {
-            Outcome::Succeeded if !is_broken => self.require_revision(NEW),
-            Outcome::RolledBack if is_broken || trace.has_lost_node => self.require_revision(OLD),
-            _ => Err(format!("the deployment has a wrong verdict: {:?}", self.newest.stacks().named(STACK))),
+pub(super) fn check_deployment(world: &mut World) -> Result<(), String> {
+    world.is_fault_free = false;
+    deploy(world, Images::all(OLD), 1, 0, |_| Ok(()))?;
+    require_revision(world, OLD)?;
+    let good = Images::all(NEW);
+    let images = [good, Images { migrate: BROKEN, ..good }, Images { worker: BROKEN, ..good }][world.rng.below(3)];
+    let mut trace = DeploymentTrace::default();
+    let outcome = deploy(world, images, 2, CRASHES_MAX, |state| trace.check(state))?;
+    let is_broken = images.migrate == BROKEN || images.worker == BROKEN;
+    match outcome {
+        Outcome::Succeeded if !is_broken => require_revision(world, NEW),
+        Outcome::RolledBack if is_broken || trace.has_lost_node => require_revision(world, OLD),
+        _ => Err(format!("the deployment has a wrong verdict: {:?}", world.newest.stacks().named(STACK))),
+    }
+}
+
+fn deploy(
+    world: &mut World,
+    images: Images,
+    number: u64,
+    mut crashes: usize,
+    mut check: impl FnMut(&State) -> Result<(), String>,
+) -> Result<Outcome, String> {
+    world.record_event(format!("the operator deploys {images:?}"));
+    let connector = client::connector(&world.net, "operator");
+    world.clients.spawn(submit(connector, images, number));
+    let end = world.now + HEAL_TIMEOUT;
+    let mut last_version = None;
+    while world.now < end {
+        world.step()?;
+        end_containers(world);
+        check(&world.newest)?;
+        let Some(stack) = world.newest.stacks().named(STACK).filter(|stack| stack.deployment.number == number) else { continue };
+        if stack.deployment.outcome.is_final() {
+            return Ok(stack.deployment.outcome);
         }
-    }
-
-    fn deploy(
-        &mut self,
-        images: Images,
-        number: u64,
-        mut crashes: usize,
-        mut check: impl FnMut(&State) -> Result<(), String>,
-    ) -> Result<Outcome, String> {
-        self.record_event(format!("the operator deploys {images:?}"));
-        let connector = client::connector(&self.net, "operator");
-        self.clients.spawn(submit(connector, images, number));
-        let end = self.now + HEAL_TIMEOUT;
-        let mut last_version = None;
-        while self.now < end {
-            self.step()?;
-            self.end_containers();
-            check(&self.newest)?;
-            let Some(stack) = self.newest.stacks().named(STACK).filter(|stack| stack.deployment.number == number) else { continue };
-            if stack.deployment.outcome.is_final() {
-                return Ok(stack.deployment.outcome);
-            }
-            let has_stepped = last_version.replace(stack.version) != Some(stack.version);
-            if crashes > 0 && (has_stepped && self.rng.percent(CRASH_PERCENT) || self.rng.below(500) == 0) {
-                crashes -= 1;
-                let host_index = self.rng.below(NODES);
-                match self.find_leader() {
-                    _ if self.rng.percent(25) => self.kill_agent(host_index),
-                    leader => self.kill_manager(leader.unwrap_or(host_index)),
-                }
-            }
-        }
-        Err(format!("the deployment has no verdict: {:?}", self.newest.stacks().named(STACK)))
-    }
-
-    fn find_leader(&self) -> Option<usize> {
-        self.hosts.iter().position(|host| {
-            let running = host.manager_setup.running.lock().expect("the lock is not poisoned");
-            running.as_ref().is_some_and(|running| running.store.leadership().borrow().is_own())
-        })
-    }
-
-    /// A broken container exits at once, and a migration at the next full second.
-    fn end_containers(&self) {
-        let is_full_second = self.now == Duration::from_secs(self.now.as_secs());
-        for engine in self.hosts.iter().map(|host| &host.agent_setup.engine) {
-            for task in engine.running().into_iter().filter_map(|id| self.newest.task(id)) {
-                let is_broken = image_of(&self.newest, task) == BROKEN;
-                if is_broken || task.job_iteration.is_some() && is_full_second {
-                    engine.die(task.id, is_broken.into(), String::new());
-                }
+        let has_stepped = last_version.replace(stack.version) != Some(stack.version);
+        if crashes > 0 && (has_stepped && world.rng.percent(CRASH_PERCENT) || world.rng.below(500) == 0) {
+            crashes -= 1;
+            let host_index = world.rng.below(NODES);
+            match find_leader(world) {
+                _ if world.rng.percent(25) => world.kill_agent(host_index),
+                leader => world.kill_manager(leader.unwrap_or(host_index)),
             }
         }
     }
+    Err(format!("the deployment has no verdict: {:?}", world.newest.stacks().named(STACK)))
+}
 
-    fn require_revision(&mut self, image: &str) -> Result<(), String> {
-        let runs = |world: &Self| {
-            [("db", 1), ("web", WEB_REPLICAS), ("worker", 1)]
-                .into_iter()
-                .all(|(name, count)| running_images(&world.newest, name) == vec![image; count])
-        };
-        self.until(HEAL_TIMEOUT, &format!("the stack does not run {image}"), runs)?;
-        self.converge()
+fn find_leader(world: &World) -> Option<usize> {
+    world.hosts.iter().position(|host| {
+        let running = host.manager_setup.running.lock().expect("the lock is not poisoned");
+        running.as_ref().is_some_and(|running| running.store.leadership().borrow().is_own())
+    })
+}
+
+/// A broken container exits at once, and a migration at the next full second.
+fn end_containers(world: &World) {
+    let is_full_second = world.now == Duration::from_secs(world.now.as_secs());
+    for engine in world.hosts.iter().map(|host| &host.agent_setup.engine) {
+        for task in engine.running().into_iter().filter_map(|id| world.newest.task(id)) {
+            let is_broken = image_of(&world.newest, task) == BROKEN;
+            if is_broken || task.job_iteration.is_some() && is_full_second {
+                engine.die(task.id, is_broken.into(), String::new());
+            }
+        }
     }
+}
+
+fn require_revision(world: &mut World, image: &str) -> Result<(), String> {
+    let runs = |world: &World| {
+        [("db", 1), ("web", WEB_REPLICAS), ("worker", 1)]
+            .into_iter()
+            .all(|(name, count)| running_images(&world.newest, name) == vec![image; count])
+    };
+    world.until(HEAL_TIMEOUT, &format!("the stack does not run {image}"), runs)?;
+    world.converge()
 }
 
 /// The client leaves as soon as the deployment is stored.

@@ -1,7 +1,6 @@
 //! Says what a change of a service does to its tasks, and why.
 
-use super::diff::diff_services;
-use crate::needs_retry;
+use crate::{diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_planner::{canary_policy, is_desired, is_up_to_date, replicas};
