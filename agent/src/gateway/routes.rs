@@ -398,7 +398,7 @@ mod tests {
                     true => documented.push(request),
                     // Only the API port serves the terminal.
                     false if path == "/exec/{id}/ws" => {}
-                    false => assert!(describe(Host, &request).ends_with(" Manager"), "{request}"),
+                    false => assert!(describe(Host, &request).trim_end_matches(" {id}").ends_with(" Manager"), "{request}"),
                 }
             }
         }
