@@ -310,7 +310,7 @@ fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["sealed"])
 }
 
-/// BuildKit ignores a subnet in `--insecure-registry`, but uses plain HTTP on the loopback address.
+/// The BuildKit of Docker 20.10 ignores a subnet in `--insecure-registry`, but uses plain HTTP on the loopback address.
 fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
     write_config(cluster, "build-login", &json!({"auths": {"127.0.0.1:5000": {"auth": LOGIN}}}))?;
     let build = json!({"pull": true, "dockerfile_inline": "FROM 127.0.0.1:5000/private:1\nCOPY stack.yml /"});

@@ -19,7 +19,7 @@ const PLANNED_SERVICES: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The update policy is the default: one task at a time, which stops before its successor starts.
+/// By default one task at a time stops before its successor starts. The monitor period only shortens the pause between two rounds.
 const STACK_FILE: &str = r#"
 version: "3.8"
 services:
@@ -29,7 +29,7 @@ services:
     healthcheck: {test: "wget -q -O /dev/null http://127.0.0.1:8080/version", interval: 5s}
     ports:
       - {target: 8080, published: "${PORT}", mode: host}
-    deploy: {replicas: 3}
+    deploy: {replicas: 3, update_config: {monitor: 1s}}
 "#;
 
 /// The scripts of one orchestrator.
