@@ -25,6 +25,7 @@ mod source;
 mod spool;
 mod tag_times;
 
+pub(crate) use build::build_and_pin;
 pub(crate) use error::ImageError;
 pub(crate) use managers::ImageRpc;
 

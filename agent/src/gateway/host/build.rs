@@ -5,7 +5,7 @@ use crate::gateway::http::{
     status::{ApiError, page_not_found},
     target::{Target, parameter},
 };
-use crate::{chain, images::Images};
+use crate::{chain, images::{Images, build_and_pin}};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -45,7 +45,7 @@ pub(crate) async fn build_image(images: Option<Images>, request: Request<Incomin
     let (events_tx, events_rx) = mpsc::channel(QUEUED_EVENTS_MAX);
     let building = AbortOnDropHandle::new(tokio::spawn(async move {
         let (context_tx, context_rx) = mpsc::channel(1);
-        let (result, ()) = tokio::join!(images.build(&tags, build, context_rx, &events_tx), receive_context(body, context_tx));
+        let (result, ()) = tokio::join!(build_and_pin(&images, &tags, build, context_rx, &events_tx), receive_context(body, context_tx));
         events_tx.send(result.map_or_else(|error| BuildEvent::Error(chain(&error)), BuildEvent::Built)).await
     }));
     let events = stream::unfold((events_rx, building), async |(mut events_rx, building)| {
