@@ -11,6 +11,12 @@ pub(crate) fn check_filter(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains('=') { Ok(text.to_owned()) } else { Err("bad format of filter (expected name=value)".into()) }
 }
 
+/// Adds a filter for the stack's namespace label.
+pub(crate) fn with_stack_filter(mut filters: Filters, stack: &str) -> Filters {
+    filters.add("label", &format!("{}={stack}", swarm_types::STACK_LABEL));
+    filters
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! `secret create` and `config create`.
 
-use super::PayloadKind;
+use super::kind::PayloadKind;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};

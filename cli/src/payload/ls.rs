@@ -1,6 +1,6 @@
 //! `secret ls` and `config ls`.
 
-use super::{PayloadKind, versions::VersionList};
+use super::{kind::PayloadKind, versions::VersionList};
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::query::Filters;

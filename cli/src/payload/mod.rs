@@ -1,6 +1,7 @@
 //! The `secret` and `config` commands, which share most of their code.
 
 mod create;
+mod kind;
 mod ls;
 mod pretty;
 mod update;
@@ -14,6 +15,7 @@ use crate::query::escape;
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::render::list::ListArgs;
 use create::{ConfigCreateArgs, SecretCreateArgs};
+use kind::PayloadKind;
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
 use update::UpdateArgs;
@@ -69,21 +71,6 @@ pub(crate) struct InspectArgs {
 pub(crate) struct RmArgs {
     #[arg(hide = true)]
     objects: Vec<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PayloadKind {
-    Secret,
-    Config,
-}
-
-impl PayloadKind {
-    fn path(self) -> &'static str {
-        match self {
-            Self::Secret => "/secrets",
-            Self::Config => "/configs",
-        }
-    }
 }
 
 pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, cli: &Cli) -> CliResult {

@@ -1,6 +1,6 @@
 //! `secret update` and `config update`.
 
-use super::{PayloadKind, create::read_data, versions::VersionList};
+use super::{create::read_data, kind::PayloadKind, versions::VersionList};
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::CliResult;

@@ -1,6 +1,6 @@
 //! Describes the versions of secrets and configs, and the services that run them.
 
-use super::PayloadKind;
+use super::kind::PayloadKind;
 use crate::cli::{Cli, decode};
 use crate::error::CliResult;
 use std::collections::BTreeMap;

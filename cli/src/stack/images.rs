@@ -1,10 +1,9 @@
 //! Pins the images of a stack, and collects their registry credentials.
 
-use super::with_stack_filter;
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::output::warn;
-use crate::query::Filters;
+use crate::query::{Filters, with_stack_filter};
 use crate::service::{credentials, pin};
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};

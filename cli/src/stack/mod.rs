@@ -21,7 +21,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
-use crate::query::{Filters, stack_path};
+use crate::query::{Filters, stack_path, with_stack_filter};
 use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::task_table::{TaskFlags, print_tasks};
 use crate::revisions::{self, DiffArgs, HistoryArgs};
@@ -31,7 +31,7 @@ use files::FileFlags;
 use grant::GrantArgs;
 use plan::PlanArgs;
 use quota::QuotaArgs;
-use swarm_compose::{LoadOptions, NAMESPACE_LABEL};
+use swarm_compose::LoadOptions;
 use swarm_types::{Task, access::StackPolicyUpdate};
 
 const PLAN_EXAMPLES: &str = "swarm stack plan -c shop.yml --out shop.plan shop
@@ -231,12 +231,6 @@ fn check_name(stack: &str) -> CliResult<&str> {
         return Err(CliError::new(format!("invalid stack name: {stack:?}")));
     }
     Ok(stack)
-}
-
-/// Adds a filter for the stack's namespace label.
-fn with_stack_filter(mut filters: Filters, stack: &str) -> Filters {
-    filters.add("label", &format!("{NAMESPACE_LABEL}={stack}"));
-    filters
 }
 
 async fn ps(flags: &TaskFlags, stack: &str, cli: &Cli) -> CliResult {

@@ -1,11 +1,11 @@
 //! `stack rm`: removes all objects of a stack.
 
 use super::deploy::print_actions;
-use super::{endpoint, nothing_found, with_stack_filter};
+use super::{endpoint, nothing_found};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
-use crate::query::Filters;
+use crate::query::{Filters, with_stack_filter};
 use std::time::Duration;
 use swarm_types::deploy::ObjectChange;
 use swarm_types::{Task, TaskState};

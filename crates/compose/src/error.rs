@@ -45,3 +45,6 @@ impl ComposeError {
         Self::Service { service: service.to_owned(), reason: reason.into() }
     }
 }
+
+/// Starts each warning that lists options after a colon.
+pub(crate) const IGNORING_UNSUPPORTED: &str = "Ignoring unsupported";

@@ -1,7 +1,7 @@
 //! Parses one compose file: applies YAML merge keys, interpolates variables and normalizes the services.
 
 use crate::budget::{Budget, port_ranges_cost, scan_cost};
-use crate::error::Result;
+use crate::error::{IGNORING_UNSUPPORTED, Result};
 use crate::interpolate::{Lookup, interpolate};
 use crate::node::{Node, scalar};
 use crate::{ComposeError, decode, normalize};
@@ -64,7 +64,7 @@ pub(crate) fn parse(file: &str, text: &str, lookup: Option<Lookup<'_>>, budget: 
     }
     let mut warnings: Vec<String> =
         has_more.then(|| format!("Ignoring the YAML documents after the first one in {file}")).into_iter().collect();
-    warnings.extend((!ignored.is_empty()).then(|| format!("Ignoring unsupported top-level options in {file}: {}", ignored.join(", "))));
+    warnings.extend((!ignored.is_empty()).then(|| format!("{IGNORING_UNSUPPORTED} top-level options in {file}: {}", ignored.join(", "))));
     Ok(Document { version, tree, warnings })
 }
 

@@ -43,7 +43,7 @@ mod spec_diff;
 mod template;
 mod waiting;
 
-pub use allocator::addresses::{FreeAddresses, needs_ingress};
+pub use allocator::addresses::FreeAddresses;
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 pub use canary::{
@@ -61,7 +61,7 @@ pub use payloads::{
 };
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
-pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable};
+pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::placement_preview::preview_placement;

@@ -1,8 +1,10 @@
-//! Classifies tasks and nodes in the terms that the orchestrator, the allocator and the scheduler share.
+//! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the scheduler share.
 
 use std::sync::Arc;
 use swarm_state::{Node, Task};
-use swarm_types::{Availability, NodeState, TaskState};
+use swarm_types::{
+    Availability, EndpointSpec, Labels, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
+};
 
 /// The status message of a task that the planner rejected because it no longer fits its node.
 pub(crate) const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
@@ -74,4 +76,24 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
         && node.api.spec.availability == Availability::Active
         && !node.api.description.engine.unresponsive
+}
+
+/// Whether the service publishes a port in the routing mesh, or has a route and no network on which the proxy could reach it.
+#[must_use]
+pub fn needs_ingress(spec: &ServiceSpec) -> bool {
+    is_on_ingress(&spec.task_template, spec.endpoint_spec.as_ref(), &spec.labels)
+}
+
+pub(crate) fn template_needs_ingress(spec: &SharedSpec) -> bool {
+    is_on_ingress(&spec.template, spec.endpoint.as_ref(), &spec.service_labels)
+}
+
+/// Ignores whether the proxy is on, so that this setting replaces no task.
+fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &Labels) -> bool {
+    endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port))
+        || labels.contains_key(ROUTE_LABEL) && template.networks.iter().all(|network| network.target == "bridge")
+}
+
+pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {
+    port.publish_mode == PublishMode::Ingress
 }

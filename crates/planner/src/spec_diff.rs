@@ -1,6 +1,6 @@
 //! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
 
-use crate::{allocator::addresses::template_needs_ingress, defaults::normalized, template::Template};
+use crate::{defaults::normalized, predicates::template_needs_ingress, template::Template};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount};

@@ -1,17 +1,14 @@
 //! Stores users, browser sessions, the policies of stacks and the audit log, and indexes the objects by their stack.
 
 use crate::{
-    Key, KeyedChain, Object,
+    Key, Object,
     audit_log::AuditLog,
     name::NameKey,
     named_table::{Named, NamedTable},
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
     BrowserSessionId, CredentialId, Labels, StackPolicyId, Timestamp, UserId, Version,
     access::{self as api, StackPolicy, stack_of},
@@ -74,15 +71,6 @@ pub enum SessionIssuer {
 pub enum SessionStage {
     Link,
     LoggedIn,
-}
-
-/// The certificate that all managers serve on the API port. It is stored because a browser asks its user again about each new one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ApiCertificate {
-    pub names: BTreeSet<String>,
-    pub keyed: KeyedChain,
-    /// The SHA-256 of the certificate, in hexadecimal.
-    pub fingerprint: String,
 }
 
 /// The tables of access control: see [`State::access`](crate::State::access).

@@ -32,7 +32,7 @@ pub mod tables;
 mod task_table;
 pub mod view;
 
-pub use access::{AccessTables, ApiCertificate, BrowserSession, SessionIssuer, SessionStage, User};
+pub use access::{AccessTables, BrowserSession, SessionIssuer, SessionStage, User};
 pub use apply::{ApplyOutcome, Event};
 pub use audit_log::AuditLog;
 pub use certificate::*;
@@ -41,7 +41,7 @@ pub use id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use payloads::{CurrentVersion, PayloadVersion, VersionContent};
 pub use requirement::{Feature, NewerState, Requirement};
-pub use service_history::{RevisionOrigin, ServiceHistory, ServiceRevision};
+pub use service_history::{ServiceHistory, ServiceRevision};
 pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;

@@ -3,7 +3,10 @@
 use crate::{AcmeAccount, KeyedChain, named_table::Named};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_types::{
     ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, Release, RemoteManager,
     Role, ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
@@ -62,7 +65,16 @@ pub struct Cluster {
     pub user_ca: Option<KeyedChain>,
     /// `None` until the first login link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub api_certificate: Option<crate::ApiCertificate>,
+    pub api_certificate: Option<ApiCertificate>,
+}
+
+/// The certificate that all managers serve on the API port. It is stored because a browser asks its user again about each new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiCertificate {
+    pub names: BTreeSet<String>,
+    pub keyed: KeyedChain,
+    /// The SHA-256 of the certificate, in hexadecimal.
+    pub fingerprint: String,
 }
 
 /// A manager of a newer epoch of the same cluster.
@@ -230,7 +242,7 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub updated_by: String,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
-    pub revision: crate::RevisionOrigin,
+    pub revision: RevisionOrigin,
     /// The highest version of each secret and config that the service has had. It follows only a higher one, so a rollback lasts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newest_payload_versions: swarm_types::deploy::PayloadVersions,
@@ -287,6 +299,18 @@ impl Named for Service {
 pub struct Canary {
     /// Identifies the canary in the counts of the proxies. An update that replaces the extra tasks changes it.
     pub started: Timestamp,
+}
+
+/// The origin of a service's current spec.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct RevisionOrigin {
+    /// Counts from zero.
+    pub index: u64,
+    pub created_at: Timestamp,
+    pub created_by: String,
+    pub description: String,
+    /// How the revision before this one ended.
+    pub replaced_outcome: swarm_types::deploy::Outcome,
 }
 
 /// The updater's record of a running update, which survives a leader change.

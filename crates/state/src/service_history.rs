@@ -3,27 +3,15 @@
 //! A writer only raises the number of [`Service::revision`]. Applying then moves the replaced spec into the history, so the log carries no
 //! copy of it and the history cannot fall behind its service.
 
-use crate::{Service, StoredSpec};
+use crate::{RevisionOrigin, Service, StoredSpec};
 use serde::{Deserialize, Serialize};
 use swarm_types::{
-    ServiceId, Timestamp,
+    ServiceId,
     deploy::{Outcome, Revision},
 };
 
 /// The oldest revision beyond this number is dropped, unless it is the only one that succeeded.
 const FORMER_REVISIONS_MAX: usize = 10;
-
-/// The origin of a service's current spec.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RevisionOrigin {
-    /// Counts from zero.
-    pub index: u64,
-    pub created_at: Timestamp,
-    pub created_by: String,
-    pub description: String,
-    /// How the revision before this one ended.
-    pub replaced_outcome: Outcome,
-}
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServiceRevision {

@@ -2,7 +2,7 @@
 
 use super::context::{StackContext, external};
 use crate::ComposeError;
-use crate::error::Result;
+use crate::error::{IGNORING_UNSUPPORTED, Result};
 use crate::node::Node;
 use std::collections::BTreeSet;
 
@@ -161,7 +161,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     }
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
-        warnings.push(format!("Ignoring unsupported options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
+        warnings.push(format!("{IGNORING_UNSUPPORTED} options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
     warnings.extend(explain(context, ALTERNATIVES));
     let deprecated = explain(context, DEPRECATED);

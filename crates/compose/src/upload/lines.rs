@@ -3,6 +3,7 @@
 use super::FILE_NAME;
 use crate::budget::Budget;
 use crate::decode::{marked_document, split_mark};
+use crate::error::IGNORING_UNSUPPORTED;
 use crate::{ComposeError, clean_path};
 use serde_norway::Value;
 use std::path::Path;
@@ -95,7 +96,7 @@ impl LineIndex {
     /// Splits a warning that lists several options. Each points to the first use of its option.
     pub(super) fn locate_warning<'a>(&'a self, warning: &'a str) -> impl Iterator<Item = Diagnostic> + 'a {
         let (prefix, items): (_, Vec<_>) = match warning.split_once(':') {
-            Some((head, list)) if head.starts_with("Ignoring unsupported") => {
+            Some((head, list)) if head.starts_with(IGNORING_UNSUPPORTED) => {
                 ("Ignoring unsupported option ", list.trim().split(", ").collect())
             }
             Some(("Ignoring deprecated options", list)) => ("Ignoring deprecated option ", list.trim().lines().collect()),

@@ -24,8 +24,11 @@ const FOREIGN_PHRASES: &[&str] = &[
     "dockerexec: unhealthy container",
 ];
 /// Files that name a path of the Engine API which is spelled like one of ours.
-const ENGINE_API_PATHS: &[(&str, &str)] =
-    &[("agent/src/executor/docker/logs.rs", "/logs?"), ("agent/src/gateway/routes.rs", "/session/**")];
+const ENGINE_API_PATHS: &[(&str, &str)] = &[
+    ("agent/src/executor/docker/logs.rs", "/logs?"),
+    ("agent/src/gateway/routes.rs", "/session/**"),
+    ("agent/src/images/build/session.rs", "/session"),
+];
 
 pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
     let declared = files.iter().filter(|file| file.path == PATHS_FILE).flat_map(RustFile::without_tests);

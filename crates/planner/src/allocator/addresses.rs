@@ -5,6 +5,7 @@
 
 use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
+use crate::predicates::template_needs_ingress;
 use ipnet::IpNet;
 use std::{
     collections::BTreeSet,
@@ -12,9 +13,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Attachment, Change, Network, Node, Object, State};
-use swarm_types::{
-    EndpointSpec, Labels, NetworkId, NodeId, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, Subnet, TaskSpec, Timestamp,
-};
+use swarm_types::{NetworkId, NodeId, SharedSpec, Subnet, TaskSpec, Timestamp};
 
 /// The address families as values of `is_ipv4`, in the order of allocation and display.
 const FAMILIES: [bool; 2] = [true, false];
@@ -42,26 +41,6 @@ pub(crate) fn required_networks(state: &State, template: &TaskSpec, needs_ingres
         networks.push(ingress.id);
     }
     Ok(networks)
-}
-
-/// Whether the service publishes a port in the routing mesh, or has a route and no network on which the proxy could reach it.
-#[must_use]
-pub fn needs_ingress(spec: &ServiceSpec) -> bool {
-    is_on_ingress(&spec.task_template, spec.endpoint_spec.as_ref(), &spec.labels)
-}
-
-pub(crate) fn template_needs_ingress(spec: &SharedSpec) -> bool {
-    is_on_ingress(&spec.template, spec.endpoint.as_ref(), &spec.service_labels)
-}
-
-/// Ignores whether the proxy is on, so that this setting replaces no task.
-fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &Labels) -> bool {
-    endpoint.is_some_and(|e| e.ports.iter().any(is_ingress_port))
-        || labels.contains_key(ROUTE_LABEL) && template.networks.iter().all(|network| network.target == "bridge")
-}
-
-pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {
-    port.publish_mode == PublishMode::Ingress
 }
 
 /// The address counts of a network, without its gateways and reserved addresses.

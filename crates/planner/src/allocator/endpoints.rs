@@ -3,8 +3,9 @@
 //! The API rejects a spec whose published port is taken. A conflict still arises when an automatic rollback returns to a port that another
 //! service has taken since. The new tasks then stay pending until the port is free.
 
-use super::addresses::{allocate_addresses, families_of, is_ingress_port, required_networks};
+use super::addresses::{allocate_addresses, families_of, required_networks};
 use crate::planning_pass::PlanningPass;
+use crate::predicates::is_ingress_port;
 use ipnet::IpNet;
 use swarm_state::State;
 use swarm_types::{

@@ -4,7 +4,7 @@
 //! hidden at once and stays stored until no task has an address on it. The allocator skips its VNI meanwhile, and its subnets while others
 //! are free. An operator may request both explicitly.
 
-use super::addresses::needs_ingress;
+use crate::predicates::needs_ingress;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};

@@ -3,7 +3,7 @@
 //! As in Docker, only a service's current spec protects an object from removal. An operator who rotates a secret usually removes the old
 //! one at once, so the previous spec may be unusable for a rollback.
 
-use crate::allocator::addresses::needs_ingress;
+use crate::predicates::needs_ingress;
 use swarm_state::State;
 use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 

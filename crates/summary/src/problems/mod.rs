@@ -2,36 +2,18 @@
 
 mod cluster;
 mod deployment;
+mod problem;
 mod service;
 
-use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, lists::route_matches, reasons::to_sentence};
-use serde::Serialize;
+pub use problem::Problem;
+
+use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, lists::route_matches};
 use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_state::Service;
-use swarm_types::{Finding, Severity, TaskId, access::stack_of, routes::RouteList};
+use swarm_types::{Finding, access::stack_of, routes::RouteList};
 
 /// Ends the message about a route without tasks. The problem of its service explains that better.
 pub const NO_HEALTHY_TASK: &str = "has no healthy task";
-
-#[derive(Serialize, Default)]
-#[serde(rename_all = "PascalCase")]
-pub struct Problem {
-    severity: Severity,
-    title: String,
-    cause: String,
-    advice: String,
-    object: Option<Reference>,
-    #[serde(rename = "TaskID")]
-    task_id: Option<TaskId>,
-    suggests_rollback: bool,
-}
-
-impl Problem {
-    fn from_finding(title: String, finding: &Finding, object: Option<Reference>) -> Self {
-        let Finding { severity, message, advice, .. } = finding;
-        Self { severity: *severity, title, cause: to_sentence(message), advice: to_sentence(advice), object, ..Self::default() }
-    }
-}
 
 /// `routes` has only the routes of the view. `findings` are the doctor's, without those about tasks and routes.
 pub fn list(

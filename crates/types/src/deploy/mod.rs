@@ -6,6 +6,7 @@ mod plan;
 mod request;
 mod status;
 
+pub use crate::objects::metadata::PayloadVersions;
 pub use build::*;
 pub use diff::*;
 pub use plan::*;

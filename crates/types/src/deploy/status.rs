@@ -5,9 +5,6 @@ use crate::{ServiceId, TaskId, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The version of each secret and config by its id. Version 1 has no entry.
-pub type PayloadVersions = BTreeMap<String, u64>;
-
 /// The response to an accepted deployment or rollback of a stack.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

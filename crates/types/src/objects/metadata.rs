@@ -21,3 +21,6 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// The label that names the stack of an object.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The version of each secret and config by its id. Version 1 has no entry.
+pub type PayloadVersions = BTreeMap<String, u64>;

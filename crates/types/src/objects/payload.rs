@@ -1,6 +1,6 @@
 //! Defines secrets and configs: named data that containers get as files. They differ only in that the API hides a secret's data.
 
-use crate::{ConfigId, Driver, Labels, PayloadId, SecretId, TaskSpec, Timestamp, Version, deploy::PayloadVersions};
+use crate::{ConfigId, Driver, Labels, PayloadId, SecretId, TaskSpec, Timestamp, Version, objects::metadata::PayloadVersions};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::fmt;

@@ -149,5 +149,5 @@ pub struct SharedSpec {
     /// An agent needs the host-mode ports of this spec.
     pub endpoint: Option<EndpointSpec>,
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub payload_versions: crate::deploy::PayloadVersions,
+    pub payload_versions: super::metadata::PayloadVersions,
 }
