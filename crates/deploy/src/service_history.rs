@@ -31,7 +31,16 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     let revisions = service_revisions(state, service);
     let is_default =
         |other: &ServiceRevision| other.api.outcome == Outcome::Succeeded && !is_same_revision(&other.stored, &service.current);
-    Ok(with_current_count(service, find_revision(service, &revisions, number, is_default)?))
+    let revision = find_revision(service, &revisions, number, is_default)?;
+    let (number, stored) = (revision.api.number, with_current_count(service, revision));
+    // A rollback to the newest revision would promote its canary, or resume its failed update.
+    if number == revisions[0].api.number {
+        return Err(RevisionError::Newest { service: stored.spec.name.clone(), number });
+    }
+    if stored.spec.task_template.payload_ids().any(|id| state.payload(id).is_none()) {
+        return Err(RevisionError::PayloadRemoved { number, service: stored.spec.name.clone() });
+    }
+    Ok(stored)
 }
 
 fn find_revision<'a>(

@@ -9,7 +9,7 @@ use crate::{
 use std::collections::BTreeSet;
 use swarm_state::{RevisionOrigin, Service, ServiceRevision, State, StoredSpec};
 use swarm_types::{
-    EndpointMode, PublishMode, ServiceSpec, TaskState, Timestamp, UpdateState,
+    EndpointMode, FailureAction, PublishMode, ServiceSpec, TaskState, Timestamp, UpdateState,
     deploy::{Outcome, diff_fields},
 };
 
@@ -83,11 +83,14 @@ fn describe_change(old: &StoredSpec, new: &StoredSpec) -> String {
 
 /// A new service, a job and a change that replaces no task have no update status, so their tasks decide.
 fn current_outcome(state: &State, service: &Service) -> Outcome {
+    let ignores_failures =
+        service.current.spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Continue));
     match service.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Updating | UpdateState::RollbackStarted) => return Outcome::Deploying,
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Outcome::Failed,
-        Some(UpdateState::Completed | UpdateState::RollbackCompleted) => return Outcome::Succeeded,
-        None => {}
+        Some(UpdateState::Completed) if !ignores_failures => return Outcome::Succeeded,
+        // The rollback of a canary completes without a look at the replicas.
+        Some(UpdateState::Completed | UpdateState::RollbackCompleted) | None => {}
     }
     let status = service_status(state, service);
     let tasks = || state.tasks_of_service(service.id);
@@ -103,6 +106,8 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         Outcome::Succeeded
     } else if tasks().any(|task| ended_by_itself(task) && task.status.state != TaskState::Complete && is_up_to_date(state, task)) {
         Outcome::Failed
+    } else if service.update.is_some() {
+        Outcome::Succeeded
     } else {
         Outcome::Deploying
     }

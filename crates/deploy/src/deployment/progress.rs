@@ -6,8 +6,12 @@ use super::{
 };
 use crate::history::{count_of, revision_of, visible_stack};
 use swarm_access::View;
-use swarm_state::{DeploymentStep, Stack, State};
-use swarm_types::deploy::{Deployment, Outcome, ServicePhase, ServiceProgress};
+use swarm_planner::{canary_count, canary_tasks, is_desired};
+use swarm_state::{DeploymentStep, Service, Stack, State};
+use swarm_types::{
+    TaskState,
+    deploy::{Deployment, Outcome, ServicePhase, ServiceProgress},
+};
 
 /// Returns the deployment with this number, or the newest. Only the newest lists its services.
 #[must_use]
@@ -40,7 +44,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
         let observed = view.observations.get(&*step.name);
         let planned = revision_of(state, deployment.target).service(&step.name).and_then(|service| count_of(&service.spec));
         let is_taken_back = step.phase == ServicePhase::Done && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
-        ServiceProgress {
+        let progress = ServiceProgress {
             name: step.name.clone(),
             id: step.baseline.map(|baseline| baseline.id),
             phase: if is_taken_back { ServicePhase::RolledBack } else { step.phase },
@@ -53,6 +57,10 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                 _ => step.message.clone(),
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),
+        };
+        match observed.filter(|observed| step.phase == ServicePhase::Canary && observed.service.canary.is_some()) {
+            Some(observed) => describe_canary(state, observed.service, progress),
+            None => progress,
         }
     };
     let mut services: Vec<_> = deployment.steps.iter().map(describe).collect();
@@ -65,6 +73,15 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
         }
     }
     services
+}
+
+/// Counts the canary tasks in place of the replicas. No timeout ends this phase, so the message must say why they do not run.
+fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) -> ServiceProgress {
+    let desired = canary_count(service);
+    let running = canary_tasks(state, service).filter(|task| is_desired(task) && task.status.state == TaskState::Running).count() as u64;
+    let troubled = canary_tasks(state, service).filter(|task| running < desired && !task.status.err.is_empty());
+    let message = troubled.max_by_key(|task| task.updated_at).map_or(progress.message, |task| task.status.err.clone());
+    ServiceProgress { ready: running.min(desired), desired, message, ..progress }
 }
 
 fn describe_update(observed: &Observation<'_>) -> String {

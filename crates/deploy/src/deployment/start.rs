@@ -6,11 +6,11 @@ use super::{
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
 };
-use crate::history::{History, current_payload_versions, stack_services};
+use crate::history::{History, current_payload_versions, stack_services, without_canaries};
 use std::sync::Arc;
 use swarm_state::{Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State};
 use swarm_types::{
-    IdSource, Timestamp,
+    IdSource, TaskState, Timestamp,
     deploy::{Outcome, RollbackScope},
 };
 
@@ -57,6 +57,7 @@ pub fn start_deployment(
     let drift = history.record_drift(|| live_outcome(state, name), ids);
     let pruned = stack_services(state, name).filter(|live| revision.service(&live.current.spec.name).is_none());
     let prune = pruned.map(|live| (live.current.spec.name.clone(), baseline_of(live))).collect();
+    let revision = without_canaries(state, revision, &options.services);
     let target = history.record(revision, &options.created_by, options.restores, now);
     let fallback =
         drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
@@ -93,6 +94,12 @@ pub(super) fn new_step(state: &State, name: &str) -> DeploymentStep {
 fn live_outcome(state: &State, stack: &str) -> Outcome {
     let services = stack_services(state, stack).filter(|service| service.job.is_none());
     let mut observations = services.map(|service| Observation::of(state, service, Timestamp::default()));
-    let has_failed = observations.any(|observed| is_paused(observed.service) || !observed.is_ready() && !observed.is_starting());
+    let has_failed = observations.any(|observed| match observed.service.canary {
+        Some(_) => {
+            observed.desired > 0
+                && !state.tasks_of_service(observed.service.id).any(|task| !task.canary && task.status.state == TaskState::Running)
+        }
+        None => is_paused(observed.service) || !observed.is_ready() && !observed.is_starting(),
+    });
     if has_failed { Outcome::Failed } else { Outcome::Succeeded }
 }

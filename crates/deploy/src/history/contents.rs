@@ -4,20 +4,31 @@ use super::stack_services;
 use crate::with_network_names;
 use std::sync::Arc;
 use swarm_planner::canonical_spec;
-use swarm_state::{Key, RevisionService, Service, StackRevision, State, StoredSpec};
+use swarm_state::{Key, RevisionService, StackRevision, State, StoredSpec};
 use swarm_types::{IdSource, PayloadId, ServiceSpec, StackRevisionId, Version, deploy::PayloadVersions};
 
 /// Returns the stack as the state has it, without an order and a source.
 pub fn capture_revision(state: &State, stack: &str, ids: &mut dyn IdSource) -> StackRevision {
-    let mut services: Vec<_> = stack_services(state, stack).map(|service| capture_service(state, service)).collect();
+    let mut services: Vec<_> = stack_services(state, stack).map(|service| capture_service(state, &service.current)).collect();
     services.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
     let payload_versions = current_payload_versions(state, stack);
     StackRevision { id: StackRevisionId::from_random(ids.random()), version: Version::default(), services, payload_versions, source: None }
 }
 
+/// Gives each service that is not `deployed` the spec of its replicas. A rollback would give the spec of a waiting canary to all of them.
+pub(crate) fn without_canaries(state: &State, mut revision: StackRevision, deployed: &[String]) -> StackRevision {
+    for service in &mut revision.services {
+        let name = &service.spec.name;
+        if let Some(stable) = state.service_named(name).and_then(|live| live.stable()).filter(|_| !deployed.contains(name)) {
+            *service = capture_service(state, stable);
+        }
+    }
+    revision
+}
+
 /// A forced restart is no part of a revision.
-pub(super) fn capture_service(state: &State, service: &Service) -> RevisionService {
-    let StoredSpec { spec, payload_versions, registry_auth, .. } = service.current.clone();
+pub(super) fn capture_service(state: &State, stored: &StoredSpec) -> RevisionService {
+    let StoredSpec { spec, payload_versions, registry_auth, .. } = stored.clone();
     let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
     spec.task_template.force_update = 0;
     RevisionService { spec: Arc::new(spec), payload_versions, registry_auth, depends_on: Vec::new() }
@@ -35,7 +46,7 @@ pub(crate) fn current_payload_versions(state: &State, stack: &str) -> PayloadVer
 /// Whether the service of this name has this spec, with any count.
 #[must_use]
 pub fn is_deployed(state: &State, service: &RevisionService) -> bool {
-    state.service_named(&service.spec.name).is_some_and(|live| is_same_service(&capture_service(state, live), service))
+    state.service_named(&service.spec.name).is_some_and(|live| is_same_service(&capture_service(state, &live.current), service))
 }
 
 /// Ignores the count, the order and the credentials.

@@ -3,7 +3,7 @@
 use super::{
     History,
     contents::{changed_payloads, changed_services, count_of, is_same_revision, with_count},
-    revision_of, visible_stack,
+    revision_of, stack_services, visible_stack,
 };
 use crate::{diff_services, order::is_job};
 use swarm_access::View;
@@ -28,6 +28,8 @@ pub enum RevisionError {
     UnknownOfService { service: String, number: u64 },
     #[error("service {0} has no suitable earlier revision; `swarm service history {0}` lists all")]
     NoEarlierRevision(String),
+    #[error("revision {number} is the newest of service {service}; `swarm service history {service}` lists the earlier ones")]
+    Newest { service: String, number: u64 },
     #[error("service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings")]
     Job(String),
 }
@@ -105,7 +107,9 @@ pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, S
 /// After a failure or a change by another client, this is the last good revision. Otherwise it is the last good one with other specs.
 fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
     let newest = stack.revisions.last()?;
-    let is_live = newest.api.outcome == Outcome::Succeeded && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
+    let is_live = newest.api.outcome == Outcome::Succeeded
+        && stack_services(state, &stack.name).all(|service| service.canary.is_none())
+        && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
     let live = is_live.then(|| without_jobs(revision_of(state, newest.id)));
     let differs =
         |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &without_jobs(revision_of(state, entry.id))));

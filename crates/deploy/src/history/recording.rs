@@ -1,7 +1,7 @@
 //! Adds revisions to the history of a stack, and drops old ones.
 
 use super::{
-    contents::{capture_revision, capture_service, changed_services, is_same_revision, is_same_service},
+    contents::{capture_revision, capture_service, changed_services, is_same_revision, is_same_service, without_canaries},
     revision_of, stack_services,
 };
 use std::sync::Arc;
@@ -38,13 +38,13 @@ impl<'a> History<'a> {
         self.revisions.iter().any(|(entry, _)| entry.id == id)
     }
 
-    /// Whether other clients have changed the services. The mix of revisions that a failed deployment leaves is no drift.
+    /// Whether other clients have changed the services. A canary, and the mix of revisions after a failed deployment, are no drift.
     pub(super) fn has_drift(&self) -> bool {
         let last_good = self.last_good();
         let recent =
             || self.revisions.iter().map(|(_, revision)| revision).skip_while(|revision| last_good.is_some_and(|id| id != revision.id));
         let is_recorded = |live: &Service| {
-            let live = capture_service(self.state, live);
+            let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
             recent().filter_map(|revision| revision.service(&live.spec.name)).any(|recorded| is_same_service(recorded, &live))
         };
         let is_removed = |name: &str| self.state.service_named(name).is_none() && recent().all(|revision| revision.service(name).is_some());
@@ -56,7 +56,7 @@ impl<'a> History<'a> {
     pub(crate) fn record_drift(&mut self, judge: impl FnOnce() -> Outcome, ids: &mut dyn IdSource) -> Option<StackRevisionId> {
         let last_changed =
             stack_services(self.state, self.stack).max_by_key(|live| live.revision.created_at).filter(|_| self.has_drift())?;
-        let revision = capture_revision(self.state, self.stack, ids);
+        let revision = without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
         let description = format!("{} outside a stack deployment", self.describe_change(&revision));
         Some(self.push(Revision { number: self.next_number(), description, ..last_changed.current_revision(judge()).api }, revision))
     }

@@ -47,3 +47,25 @@ fn a_stack_returns_to_what_really_ran() {
     assert_eq!([world.running("db"), world.running("web")], [["fix"], ["1"]]);
     assert_eq!(lines(&world)[..2], ["3 ann rolled back: changed db, web", "2 bob succeeded: changed db outside a stack deployment"]);
 }
+
+#[test]
+fn a_completed_update_or_rollback_whose_tasks_all_fail_is_no_success() {
+    for files in [["web=1", "web=unhealthy continues"], ["web=unhealthy", "web=bad canary reverts"]] {
+        let mut world = World::new();
+        for file in files {
+            world.update(file);
+            world.run_for(40);
+        }
+        let web = world.state.service_named("web").unwrap();
+        assert!(web.update.as_ref().unwrap().completed_at.is_some(), "{:?}", web.update);
+        assert_eq!(swarm_planner::service_revisions(&world.state, web)[0].api.outcome.to_string(), "failed");
+    }
+}
+
+#[test]
+fn a_service_cannot_return_to_a_removed_secret() {
+    let mut world = World::new();
+    world.update("web=1 removed-secret; web=2");
+    let error = swarm_deploy::restored_spec(&world.state, world.state.service_named("web").unwrap(), Some(1)).unwrap_err();
+    assert!(error.to_string().ends_with("a secret or config of service web was removed"), "{error}");
+}

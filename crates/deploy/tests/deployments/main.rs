@@ -1,5 +1,6 @@
 //! Deploys stacks with the real planner and scripted containers.
 
+mod canary;
 mod elections;
 mod history;
 mod order;

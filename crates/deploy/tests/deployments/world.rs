@@ -51,6 +51,11 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "x3" => spec["Mode"]["Replicated"]["Replicas"] = json!(3),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
                 "reverts" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"}),
+                "continues" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"}),
+                "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
+                "removed-secret" => {
+                    spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": SecretId::from_random([1; 16])}])
+                }
                 "started" => depend(DependencyCondition::Started),
                 "healthy" => depend(DependencyCondition::Healthy),
                 "completed" | "optional" => depend(DependencyCondition::CompletedSuccessfully),
