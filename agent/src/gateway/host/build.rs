@@ -5,7 +5,10 @@ use crate::gateway::http::{
     status::{ApiError, page_not_found},
     target::{Target, parameter},
 };
-use crate::{chain, images::{Images, build_and_pin}};
+use crate::{
+    chain,
+    images::{Images, build_and_pin},
+};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Request, Response, StatusCode, header};

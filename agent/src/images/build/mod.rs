@@ -24,29 +24,29 @@ use tokio_util::io::StreamReader;
 
 const SHARING_IS_OFF: &str = "--image-sharing is off in this swarm, so the image runs only on the manager that builds it";
 
-    /// Gives the image all `tags`. Dropping the future cancels the build.
-    pub(crate) async fn build_and_pin(
-        images: &Images,
-        tags: &[ImageName],
-        request: BuildRequest,
-        context_rx: mpsc::Receiver<io::Result<Bytes>>,
-        events_tx: &mpsc::Sender<BuildEvent>,
-    ) -> Result<BuiltImage, ImageError> {
-        if let Some(tag) = tags.first()
-            && !images.managers()?.find(&FindImageRequest::new(tag, SearchKind::SettingsOnly)).await?.is_sharing_on
-        {
-            events_tx.send(BuildEvent::Warning(SHARING_IS_OFF.to_owned())).await.map_err(|_| ImageError::Broken)?;
-        }
-        let session_id = format!("{:032x}", rand::random::<u128>());
-        let query = engine_query(tags, &request, &session_id);
-        let _session = session::open(images: &Images.engine.0, &session_id, request).await?;
-        let id = follow_build(images.engine.build(&query, context_rx).await?, events_tx).await?;
-        let image = images.engine.inspect(&id).await?.ok_or(ImageError::Missing(id))?;
-        let mut digest = String::new();
-        for tag in tags {
-            digest = ImageConfig::parse(images.pin_image(&image, tag).await?)?.digest;
-        }
-        Ok(BuiltImage { digest, platform: Platform { architecture: image.architecture, os: image.os } })
+/// Gives the image all `tags`. Dropping the future cancels the build.
+pub(crate) async fn build_and_pin(
+    images: &Images,
+    tags: &[ImageName],
+    request: BuildRequest,
+    context_rx: mpsc::Receiver<io::Result<Bytes>>,
+    events_tx: &mpsc::Sender<BuildEvent>,
+) -> Result<BuiltImage, ImageError> {
+    if let Some(tag) = tags.first()
+        && !images.managers()?.find(&FindImageRequest::new(tag, SearchKind::SettingsOnly)).await?.is_sharing_on
+    {
+        events_tx.send(BuildEvent::Warning(SHARING_IS_OFF.to_owned())).await.map_err(|_| ImageError::Broken)?;
+    }
+    let session_id = format!("{:032x}", rand::random::<u128>());
+    let query = engine_query(tags, &request, &session_id);
+    let _session = session::open(&images.engine.0, &session_id, request).await?;
+    let id = follow_build(images.engine.build(&query, context_rx).await?, events_tx).await?;
+    let image = images.engine.inspect(&id).await?.ok_or(ImageError::Missing(id))?;
+    let mut digest = String::new();
+    for tag in tags {
+        digest = ImageConfig::parse(images.pin_image(&image, tag).await?)?.digest;
+    }
+    Ok(BuiltImage { digest, platform: Platform { architecture: image.architecture, os: image.os } })
 }
 
 fn engine_query(tags: &[ImageName], request: &BuildRequest, session_id: &str) -> String {
