@@ -1146,7 +1146,7 @@ components:
     DeployStarted:
       type: object
       properties:
-        Number: {type: integer, description: The number of the deployment.}
+        Number: {type: integer, description: The number of the deployment. A stack that was removed and deployed again repeats none.}
         Changes: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
         Warnings: {type: array, items: {type: string}}
     Deployment:

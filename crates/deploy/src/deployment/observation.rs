@@ -9,6 +9,8 @@ use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, 
 const CRASH_LOOP_FAILURES: usize = 3;
 /// Docker's default.
 const MONITOR: Duration = Duration::from_secs(5);
+/// A service with at least this restart delay is periodic, as for a nightly backup. Its tasks are meant to exit.
+const PERIOD_MIN: Duration = Duration::from_secs(60);
 
 /// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have failed for good.
 #[must_use]
@@ -34,7 +36,7 @@ type Slots<'a> = BTreeMap<(u64, Option<NodeId>), Vec<&'a Task>>;
 pub(super) struct Observation<'a> {
     pub(super) service: &'a Service,
     pub(super) desired: u64,
-    /// The slots whose task runs and is healthy, or has completed for good.
+    /// The slots whose task runs and is healthy, or has completed for good or for this period.
     pub(super) ready: u64,
     /// The slots whose container has started.
     pub(super) started: u64,
@@ -87,11 +89,15 @@ impl<'a> Observation<'a> {
     fn add_slot(&mut self, tasks: &[&'a Task], since: Timestamp) {
         let is_job = self.service.job.is_some();
         let policy = self.service.current.spec.task_template.restart_policy.as_ref();
-        let may_complete = is_job || policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
+        let delay = Duration::from_nanos(policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs());
+        let is_periodic = !is_job && delay >= PERIOD_MIN;
+        let may_complete = is_job || is_periodic || policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
         let is_complete = |task: &Task| may_complete && task.status.state == TaskState::Complete;
         let runs = |task: &Task| !is_job && is_desired(task) && task.status.state == TaskState::Running;
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
         let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
+        let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
+        let task = last_run.filter(|run| is_periodic && is_complete(run) && task.desired_state == TaskState::Ready).unwrap_or(task);
         if runs(task) || is_complete(task) {
             let ready_at = task.running_since.filter(|_| runs(task)).unwrap_or(task.updated_at);
             self.ready += 1;
@@ -99,7 +105,7 @@ impl<'a> Observation<'a> {
             if runs(task) {
                 self.running_since = self.running_since.max(ready_at);
             }
-            if is_complete(task) || task.failures.is_empty() && task.start_after.is_none() {
+            if is_complete(task) && !is_periodic || task.failures.is_empty() && task.start_after.is_none() {
                 self.progressed_at = self.progressed_at.max(ready_at);
             }
             return;

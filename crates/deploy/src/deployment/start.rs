@@ -63,7 +63,8 @@ pub fn start_deployment(
         drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
     let (revisions, mut changes) = history.finish(fallback);
 
-    let number = old.as_ref().map_or(0, |old| old.deployment.number) + 1;
+    // A client may still wait for a deployment of a removed stack with this name. The log index has passed all numbers of that stack.
+    let number = old.as_ref().map_or(state.applied(), |old| old.deployment.number) + 1;
     let deployment = StackDeployment {
         number,
         author: options.author,

@@ -2,7 +2,7 @@
 
 use super::{
     History,
-    contents::{changed_payloads, changed_services, count_of, is_same_revision, with_count},
+    contents::{changed_payloads, changed_services, count_of, current_payload_versions, is_same_revision, with_count},
     revision_of, stack_services, visible_stack,
 };
 use crate::{diff_services, order::is_job};
@@ -107,7 +107,12 @@ pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, S
 /// After a failure or a change by another client, this is the last good revision. Otherwise it is the last good one with other specs.
 fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
     let newest = stack.revisions.last()?;
+    // A pinned or busy service has not followed a new version, so the services show no drift.
+    let recorded = &revision_of(state, newest.id).payload_versions;
+    let has_new_data =
+        current_payload_versions(state, &stack.name).iter().any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
     let is_live = newest.api.outcome == Outcome::Succeeded
+        && !has_new_data
         && stack_services(state, &stack.name).all(|service| service.canary.is_none())
         && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
     let live = is_live.then(|| without_jobs(revision_of(state, newest.id)));

@@ -58,8 +58,9 @@ fn a_newer_deployment_waits_for_a_running_migration() {
     for (next, runs) in [("migrate=2 job; web=2 completed:migrate", 2), ("migrate=slow job; web=2 completed:migrate", 1), ("web=2", 1)] {
         let mut world = World::new();
         world.start("migrate=slow job; web=1 completed:migrate", Service);
+        let number = world.deployment().number;
         world.start(next, Service);
-        assert_eq!(stack_deployment(&world.view(), "shop", Some(1)).unwrap().outcome, Outcome::Superseded);
+        assert_eq!(stack_deployment(&world.view(), "shop", Some(number)).unwrap().outcome, Outcome::Superseded);
         world.run_for(60);
         assert_eq!((&*world.images(), world.running("migrate")), ("migrate=slow", vec!["slow"]));
         assert_eq!((&*world.finish(), world.job_tasks.len()), ("succeeded", runs));

@@ -66,3 +66,26 @@ fn the_changes_of_other_clients_are_not_undone() {
     started.update("web=1 x3");
     assert_eq!((&*started.finish(), started.running("web")), ("succeeded", vec!["2"; 3]));
 }
+
+#[test]
+fn a_periodic_service_is_ready_between_its_runs() {
+    let mut world = World::deployed("backup=brief hourly continues; web=1");
+    for file in ["backup=brief hourly continues; web=2", "backup=brief2 hourly continues; web=2"] {
+        assert_eq!(world.deploy(file), "succeeded");
+        assert!(world.seconds < 30, "{file}");
+    }
+    for file in ["backup=bad hourly", "web=brief"] {
+        assert!(World::new().deploy(file).starts_with("failed"), "{file}");
+    }
+}
+
+#[test]
+fn the_client_of_a_removed_stack_does_not_get_the_verdict_of_its_successor() {
+    let mut world = World::new();
+    world.start("web=stuck", Service);
+    let number = world.deployment().number;
+    world.remove("web");
+    world.remove_stack();
+    assert_eq!(world.deploy("web=1"), "succeeded");
+    assert!(swarm_deploy::stack_deployment(&world.view(), "shop", Some(number)).is_none());
+}

@@ -1,6 +1,6 @@
 //! A cluster on virtual time. The image decides what a container does.
 //!
-//! `bad` exits a second after its start, and `unhealthy` fails before it runs.
+//! `bad` exits a second after its start, and `unhealthy` fails before it runs. `brief` exits with 0.
 //! `slow` needs a minute to become healthy or to complete, and `stuck` never does either.
 
 use serde_json::json;
@@ -50,6 +50,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "global" => spec["Mode"] = json!({"Global": {}}),
                 "x3" => spec["Mode"]["Replicated"]["Replicas"] = json!(3),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
+                "hourly" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "any", "Delay": 3_600_000_000_000_i64}),
                 "reverts" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"}),
                 "continues" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"}),
                 "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
@@ -117,6 +118,10 @@ impl World {
 
     pub(crate) fn remove(&mut self, name: &str) {
         self.apply(Actor::Operator, remove_service(self.state.service_named(name).expect("the service exists")));
+    }
+
+    pub(crate) fn remove_stack(&mut self) {
+        self.apply(Actor::Operator, delete_stack(&self.state, self.state.stacks().named("shop").expect("the stack exists")));
     }
 
     /// Accepts a deployment that prunes.
@@ -208,7 +213,7 @@ impl World {
             (_, TaskState::Starting) if image == "unhealthy" => TaskState::Failed,
             (_, TaskState::Starting) if is_job || !lingers => TaskState::Running,
             (_, TaskState::Running) if image == "bad" && !self.is_cured => TaskState::Failed,
-            (_, TaskState::Running) if is_job && !lingers => TaskState::Complete,
+            (_, TaskState::Running) if is_job && !lingers || image.starts_with("brief") => TaskState::Complete,
             (_, state) => state,
         }
     }

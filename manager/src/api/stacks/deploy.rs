@@ -126,8 +126,9 @@ impl AdmittedDeployment {
         let (number, changes) = start_deployment(staging.state(), name, self.revision, self.options, now, &mut rand::random::<[u8; 16]>);
         staging.add(Vec::new(), changes)?;
         advance_deployment(&mut staging, name, LeaderTime { now, leader_since: now })?;
+        let revision = staging.state().stacks().named(name).and_then(|stack| stack.revisions.last()).map_or(0, |entry| entry.api.number);
         let started = DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };
-        Ok(WritePlan { detail: format!("deployment {number}{restores}"), ..staging.finish(started) })
+        Ok(WritePlan { detail: format!("revision {revision}{restores}"), ..staging.finish(started) })
     }
 }
 

@@ -120,20 +120,24 @@ pub(super) fn check_deployment(world: &mut World) -> Result<(), String> {
 fn deploy(
     world: &mut World,
     images: Images,
-    number: u64,
+    revision: u64,
     mut crashes: usize,
     mut check: impl FnMut(&State) -> Result<(), String>,
 ) -> Result<Outcome, String> {
     world.record_event(format!("the operator deploys {images:?}"));
     let connector = client::connector(&world.net, "operator");
-    world.clients.spawn(submit(connector, images, number));
+    world.clients.spawn(submit(connector, images, revision));
     let end = world.now + HEAL_TIMEOUT;
     let mut last_version = None;
     while world.now < end {
         world.step()?;
         end_containers(world);
         check(&world.newest)?;
-        let Some(stack) = world.newest.stacks().named(STACK).filter(|stack| stack.deployment.number == number) else { continue };
+        let Some(stack) =
+            world.newest.stacks().named(STACK).filter(|stack| stack.revisions.iter().any(|entry| entry.api.number == revision))
+        else {
+            continue;
+        };
         if stack.deployment.outcome.is_final() {
             return Ok(stack.deployment.outcome);
         }
@@ -181,12 +185,12 @@ fn require_revision(world: &mut World, image: &str) -> Result<(), String> {
 }
 
 /// The client leaves as soon as the deployment is stored.
-async fn submit(connector: Connector, images: Images, number: u64) {
+async fn submit(connector: Connector, images: Images, revision: u64) {
     loop {
         let to = addr(rand::random_range(0..NODES));
-        match client::call(&connector, &to, "GET", &format!("/swarm/stacks/{STACK}/deployment?number={number}"), None).await {
-            Some((200, _)) => return,
-            Some((404, _)) => {
+        match client::call(&connector, &to, "GET", &format!("/swarm/stacks/{STACK}/deployment"), None).await {
+            Some((200, deployment)) if deployment["Revision"].as_u64() >= Some(revision) => return,
+            Some((200 | 404, _)) => {
                 let response =
                     client::call(&connector, &to, "POST", &format!("/swarm/stacks/{STACK}/deploy"), Some(images.to_request())).await;
                 assert!(!matches!(response, Some((400..500, _))), "the deployment was refused: {response:?}");

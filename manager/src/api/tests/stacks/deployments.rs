@@ -145,6 +145,18 @@ async fn a_secret_that_another_client_updates_meanwhile_keeps_that_version() {
 }
 
 #[tokio::test]
+async fn a_rollback_takes_back_only_a_secret_that_no_service_has_followed_yet() {
+    let (world, deployer) = shop().await;
+    for image in ["web:1", "web:2"] {
+        succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", image)])).await;
+    }
+    let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
+    allowed(world.post(&format!("/secrets/shop_key/update?version={version}"), &named("shop_key")).await);
+    succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
+    assert_eq!(live(&world), "web:2/1 key/1");
+}
+
+#[tokio::test]
 async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
     let (world, deployer) = shop().await;
     let with_canary = |image| {
