@@ -72,8 +72,11 @@ fn assert_detected(bug: &str, words: &[&str]) {
 
 #[test]
 fn detects_a_disk_that_loses_synced_writes() {
-    // The clients, openraft's assertions or the comparison of applied entries may detect it first.
-    assert_detected("lying-disk", &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied"]);
+    // The clients, openraft's assertions or the comparison of applied entries and of task states may detect it first.
+    assert_detected(
+        "lying-disk",
+        &["which was stored or seen before", "is not linearizable", "openraft", "both lead in term", "applied", "went back from"],
+    );
 }
 
 #[test]
