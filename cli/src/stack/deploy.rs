@@ -82,11 +82,13 @@ pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> Cli
 
 async fn report(started: DeployStarted, flags: &StackWaitFlags, name: &str, cli: &Cli) -> CliResult {
     started.warnings.iter().for_each(|warning| warn(warning));
-    print_actions(&started.changes)?;
-    if flags.detach.unwrap_or_default() {
-        return Ok(());
+    // The leader prunes last, and only after a success.
+    let (removals, others): (Vec<_>, Vec<_>) = started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
+    print_actions(&others)?;
+    if !flags.detach.unwrap_or_default() {
+        wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;
     }
-    wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await
+    print_actions(&removals)
 }
 
 /// Prints the lines of `docker stack deploy` and `docker stack rm`.

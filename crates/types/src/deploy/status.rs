@@ -18,7 +18,7 @@ pub struct DeployStarted {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Deployment {
-    /// Counts the deployments of the stack, including those that made no revision.
+    /// Rises with each deployment, also with one that makes no revision.
     pub number: u64,
     pub revision: u64,
     pub outcome: Outcome,
