@@ -32,7 +32,8 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     let is_default =
         |other: &ServiceRevision| other.api.outcome == Outcome::Succeeded && !is_same_revision(&other.stored, &service.current);
     let revision = find_revision(service, &revisions, number, is_default)?;
-    let (number, stored) = (revision.api.number, with_current_count(service, revision));
+    let number = revision.api.number;
+    let stored = with_current_count(service, revision);
     // A rollback to the newest revision would promote its canary, or resume its failed update.
     if number == revisions[0].api.number {
         return Err(RevisionError::Newest { service: stored.spec.name.clone(), number });
