@@ -224,6 +224,10 @@ async fn the_version_gate_queries_the_leader_and_the_learners() {
 async fn a_member_stops_when_the_state_needs_a_newer_release() {
     let (_dir, node) = leader().await;
     assert!(create_cluster(&node, FUTURE).await.is_err());
+    // The closed log must not hide the reason.
+    let mut log = node.log_status.clone();
+    let closed = log.wait_for(|status| matches!(status, swarm_raftlog::LogStatus::Closed(_)));
+    drop(tokio::time::timeout(Duration::from_secs(90), closed).await.expect("in time"));
     let reason = tokio::time::timeout(Duration::from_secs(10), node.failed()).await.expect("in time");
     assert!(reason.contains("a newer release wrote this state: install release 99.0 or later"), "{reason}");
     assert!(node.store().state().cluster().is_none());
