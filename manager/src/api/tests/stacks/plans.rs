@@ -274,3 +274,20 @@ async fn a_stack_file_reaches_no_file_and_no_variable_of_the_manager() {
         assert!(response.contains(expected), "{text}: {response}");
     }
 }
+
+#[tokio::test]
+async fn the_editor_keeps_a_deployed_build_and_no_text_with_a_secret() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let convert = async |text: &str| allowed(admin.post(CONVERT, &json!({"Text": text})).await);
+    let text = "services: {app: {build: .}}";
+    assert!(convert(text).await["Diagnostics"].to_string().contains("--build"));
+    let image = json!(format!("shop_app:latest@sha256:{}", "1".repeat(64)));
+    let labels = json!({STACK_LABEL: "shop", "com.docker.stack.image": "shop_app", "swarm.built": "true"});
+    allowed(admin.create(&with(with_container(service("shop_app"), "Image", image.clone()), "/Labels", labels)).await);
+    let converted = convert(text).await;
+    assert_eq!(converted["Stack"]["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], image, "{converted}");
+    assert_eq!(converted["Source"]["Text"], text);
+    let converted = convert(&format!("{text}\nsecrets: {{new: {{content: value}}}}")).await;
+    assert!(converted["Stack"].is_object() && converted["Source"].is_null(), "{converted}");
+}
