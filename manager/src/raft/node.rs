@@ -195,17 +195,17 @@ impl RaftNode {
         let mut log = self.log_status.clone();
         let mut roles = self.raft.server_metrics();
         tokio::select! {
-                    // A failed log also stops consensus and the loops, so its reason comes first.
-                    biased;
-                    status = log.wait_for(|s| matches!(s, LogStatus::Failed(_) | LogStatus::Closed(_))) => match status.as_deref() {
-                        Ok(LogStatus::Failed(error) | LogStatus::Closed(Some(error))) => crate::chain(&**error),
-                        // Raft closes the log when it stops.
-        _ => self.stop_reason("the log was closed"),
-                    },
-                    // The channel closes when Raft stops. The last metrics hold the reason.
-                    _ = roles.wait_for(|_| false) => self.stop_reason("consensus stopped"),
-                    name = self.loops.ended() => self.stop_reason(&format!("the loop \"{name}\" ended unexpectedly")),
-                }
+            // A failed log also stops consensus and the loops, so its reason comes first.
+            biased;
+            status = log.wait_for(|s| matches!(s, LogStatus::Failed(_) | LogStatus::Closed(_))) => match status.as_deref() {
+                Ok(LogStatus::Failed(error) | LogStatus::Closed(Some(error))) => crate::chain(&**error),
+                // Raft closes the log when it stops.
+                _ => self.stop_reason("the log was closed"),
+            },
+            // The channel closes when Raft stops. The last metrics hold the reason.
+            _ = roles.wait_for(|_| false) => self.stop_reason("consensus stopped"),
+            name = self.loops.ended() => self.stop_reason(&format!("the loop \"{name}\" ended unexpectedly")),
+        }
     }
 
     /// Returns the error that stopped consensus, or `otherwise` if there is none.
