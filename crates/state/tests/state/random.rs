@@ -261,6 +261,7 @@ proptest! {
         }
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
         let objects = objects + state.certificates().count() + state.payload_versions().count() + state.access().policies().count();
+        let objects = objects + state.stacks().iter().count() + state.stacks().revisions().count();
         prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }
 
