@@ -233,11 +233,15 @@ impl UpdateService {
             _ if self.uses_previous_auth && service.previous.is_none() => Err(ApiError::NoPreviousAuth),
             Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => Err(ApiError::ModeChange),
             Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
-            // Any version since the last spec change is accepted, so that the updater's progress does not fail the request.
-            _ if (service.spec_version..=service.version).contains(&self.version) => Ok(()),
-            _ => Err(ApiError::OutOfSequence),
+            _ => check_version(service, Some(self.version)),
         }
     }
+}
+
+/// Accepts any version since the last spec change, so that the updater's progress does not fail the request.
+pub(in crate::api) fn check_version(service: &Service, version: Option<Version>) -> ApiResult<()> {
+    let is_current = version.is_none_or(|version| (service.spec_version..=service.version).contains(&version));
+    if is_current { Ok(()) } else { Err(ApiError::OutOfSequence) }
 }
 
 /// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and configs.

@@ -2,10 +2,10 @@
 
 use super::services::respond_to_update;
 use crate::api::{
-    ApiError, Context,
+    Context,
     admission::{
         proxy,
-        service::{StackStep, plan_stack_service, repository_of},
+        service::{StackStep, check_version, plan_stack_service, repository_of},
     },
     commit::{commit, require_cluster},
     request::ApiRequest,
@@ -35,12 +35,10 @@ pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 /// The old spec passes admission again, because its dependencies or its grants may have been removed.
 pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResult {
     let number = parse_number(request, "to")?;
-    let version = parse_number(request, "version")?;
+    let version = parse_number(request, "version")?.map(|index| swarm_types::Version { index });
     let plan_write = |view: &View| {
         let service = resolve::service(view, &request.target)?;
-        if version.is_some_and(|version| !(service.spec_version.index..=service.version.index).contains(&version)) {
-            return Err(ApiError::OutOfSequence);
-        }
+        check_version(service, version)?;
         let old = restored_spec(&view.state, service, number)?;
         let mut plan = plan_stack_service(context, view, (*old.spec).clone(), None, StackStep::Restore(old.payload_versions))?;
         // The current credentials are newer, but they are only meant for their own repository.

@@ -2,11 +2,11 @@
 
 use super::networks;
 use crate::api::{
-    ApiError, Context,
+    Context,
     admission::{
         admit,
         proxy::route_warnings,
-        service::{CreateService, UpdateService, mode_name},
+        service::{CreateService, UpdateService, check_version, mode_name},
     },
     commit::{WritePlan, commit, require_cluster},
     ineffective,
@@ -102,9 +102,7 @@ pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResul
     let version = (!request.query.get("version").is_empty()).then(|| request.query.version("service")).transpose()?;
     let plan_write = |view: &View| {
         let service = resolve::service(view, &request.target)?;
-        if version.is_some_and(|version| !(service.spec_version..=service.version).contains(&version)) {
-            return Err(ApiError::OutOfSequence);
-        }
+        check_version(service, version)?;
         // The client sends no spec, so the promotion restricts no stack.
         Ok(WritePlan { only_scales: true, ..WritePlan::new(vec![promote_canary(&view.state, service, crate::now())?], ()) })
     };
