@@ -11,6 +11,7 @@ mod operations;
 mod proxy;
 mod services;
 mod web;
+mod workloads;
 
 use std::process::ExitCode;
 
@@ -19,6 +20,7 @@ fn main() -> ExitCode {
     let scenarios = [
         compatibility::conformance::scenarios,
         deployments::scenarios,
+        workloads::scenarios,
         proxy::scenarios,
         access::scenarios,
         web::scenarios,

@@ -1,11 +1,10 @@
 //! `service inspect`: prints services with the daemon's defaults filled in.
 
-use super::pretty;
+use super::{extensions, pretty};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use crate::query::escape;
-use crate::render::canary::{describe_canary, read_canary};
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use swarm_engine_api::decode_response;
 use swarm_template::ObjectKind;
@@ -30,7 +29,7 @@ pub(super) async fn inspect(flags: &InspectFlags, services: &[String], cli: &Cli
             let mut service: Service = decode_response(json.as_bytes()).map_err(|e| CliError::new(e.to_string()))?;
             resolve_network_names(&mut service, cli).await?;
             text.push_str(&pretty::pretty(&service, now));
-            text.extend(read_canary(&service, cli).await?.as_ref().map(describe_canary));
+            text.push_str(&extensions::describe(&service, cli).await?);
             text.push('\n');
         }
         return print(&text);

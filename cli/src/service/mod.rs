@@ -6,6 +6,7 @@ pub(crate) mod create;
 pub(crate) mod credentials;
 pub(crate) mod environment;
 mod exec;
+mod extensions;
 pub(crate) mod flags;
 mod inspect;
 mod logs;

@@ -39,7 +39,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("deployments", CheckOrder::Independent, set_up, CHECKS)]
 }
 
-fn set_up() -> Result<Cluster> {
+pub(crate) fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(3, 0)?;
     swarm_stdout(&cluster, "update --proxy=on")?;
     let root = cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;
@@ -57,7 +57,7 @@ fn root_file(cluster: &Cluster) -> PathBuf {
 }
 
 /// Requests `https://ADDRESS` from the proxy of a node, and returns the body. An error status is an error.
-fn get(cluster: &Cluster, node: u8, address: &str) -> Result<String> {
+pub(crate) fn get(cluster: &Cluster, node: u8, address: &str) -> Result<String> {
     let mut command = cluster.testbed().outside_command("curl");
     command.args(["--silent", "--show-error", "--fail", "--max-time", "60", "--cacert"]).arg(root_file(cluster));
     command.args(["--connect-to", &format!("::{}:", cluster.host(node).ip()), &format!("https://{address}")]);
@@ -65,7 +65,7 @@ fn get(cluster: &Cluster, node: u8, address: &str) -> Result<String> {
 }
 
 /// Kills the manager that leads, and waits until all three managers serve requests again.
-fn kill_leader(cluster: &Cluster) -> Result<()> {
+pub(crate) fn kill_leader(cluster: &Cluster) -> Result<()> {
     let (leader, _) = crate::faults::failover::leader(cluster)?;
     cluster.agent(leader).manager().context("the leader has no process")?.kill()?;
     for node in 1..=3 {
@@ -75,34 +75,34 @@ fn kill_leader(cluster: &Cluster) -> Result<()> {
 }
 
 /// A stack and the folder of its files. Its commands run in that folder on the first host. Dropping it removes the stack.
-struct TestStack<'a> {
+pub(crate) struct TestStack<'a> {
     cluster: &'a Cluster,
     name: &'a str,
     dir: PathBuf,
 }
 
 impl<'a> TestStack<'a> {
-    fn new(cluster: &'a Cluster, name: &'a str) -> Result<Self> {
+    pub(crate) fn new(cluster: &'a Cluster, name: &'a str) -> Result<Self> {
         let dir = cluster.testbed().dir().join(format!("stack-{name}"));
         fs::create_dir(&dir)?;
         Ok(Self { cluster, name, dir })
     }
 
-    fn write(&self, file: &str, text: &str) -> Result<()> {
+    pub(crate) fn write(&self, file: &str, text: &str) -> Result<()> {
         fs::write(self.dir.join(file), text).with_context(|| format!("could not write {file}"))
     }
 
     /// Writes `stack.yml`, and deploys it with `swarm`.
-    fn deploy(&self, text: &str, flags: &str) -> Result<Output> {
+    pub(crate) fn deploy(&self, text: &str, flags: &str) -> Result<Output> {
         self.write("stack.yml", text)?;
         self.swarm(&format!("stack deploy --resolve-image never {flags} -c stack.yml {}", self.name))
     }
 
-    fn swarm(&self, line: &str) -> Result<Output> {
+    pub(crate) fn swarm(&self, line: &str) -> Result<Output> {
         run_with_timeout(self.command(&format!("swarm {line}")), LONG_TIMEOUT, None)
     }
 
-    fn docker(&self, line: &str) -> Result<Output> {
+    pub(crate) fn docker(&self, line: &str) -> Result<Output> {
         let client = [28, 20].into_iter().find_map(docker_client).context("no docker client: run scripts/setup.sh")?;
         run_with_timeout(self.command(&format!("'{}' {line}", client.path.display())), LONG_TIMEOUT, None)
     }
@@ -112,7 +112,7 @@ impl<'a> TestStack<'a> {
         expect_lines(self.cluster, &format!("stack history --format '{{{{.Revision}}}} {{{{.Outcome}}}}' {}", self.name), expected)
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = self.cluster.host(1).command("env");
         command.env("DOCKER_HOST", self.cluster.agent(1).url()).arg("--chdir").arg(&self.dir).args(words(line));
         command
@@ -128,7 +128,7 @@ impl Drop for TestStack<'_> {
 }
 
 /// Checks the exit code of a command, and that its outputs contain all `texts`.
-fn expect_exit(output: &Output, code: i32, texts: &[&str]) -> Result<()> {
+pub(crate) fn expect_exit(output: &Output, code: i32, texts: &[&str]) -> Result<()> {
     let has_texts = texts.iter().all(|text| output.stdout.contains(text) || output.stderr.contains(text));
     ensure!(output.code() == Some(code) && has_texts, "should have exited with {code} and printed {texts:?}: {output}");
     Ok(())

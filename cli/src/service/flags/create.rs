@@ -89,4 +89,6 @@ pub(crate) struct CreateFlags {
     pub(crate) rollback_policy: RollbackPolicyFlags,
     #[command(flatten)]
     pub(crate) service: ServiceFlags,
+    #[command(flatten)]
+    pub(crate) extensions: crate::service::extensions::ExtensionFlags,
 }

@@ -149,6 +149,8 @@ pub(crate) struct UpdateFlags {
     pub(crate) rollback_policy: RollbackPolicyFlags,
     #[command(flatten)]
     pub(crate) service: ServiceFlags,
+    #[command(flatten)]
+    pub(crate) extensions: crate::service::extensions::ExtensionFlags,
 }
 
 impl UpdateFlags {

@@ -45,7 +45,7 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
     flags.update_policy.merge_canary_labels(&mut labels)?;
     merge_routes(&mut labels, &[], &flags.route)?;
     merge::version_labels(&flags.service, &mut labels);
-    Ok(ServiceSpec {
+    let mut spec = ServiceSpec {
         name: flags.name.clone().unwrap_or_default(),
         labels,
         mode,
@@ -54,7 +54,9 @@ pub(crate) fn build(flags: &CreateFlags, image: &str, args: &[String], lookup: L
         update_config,
         rollback_config,
         ..ServiceSpec::default()
-    })
+    };
+    flags.extensions.merge(&mut spec)?;
+    Ok(spec)
 }
 
 pub(super) fn ports(given: &[Ports]) -> Vec<PortConfig> {

@@ -9,6 +9,7 @@ use super::merge_lists::{merge_pairs, remove_items, without_duplicates};
 use super::routes::merge_routes;
 use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
+use crate::service::extensions::merge_label;
 use crate::service::flags::parse::pairs;
 use crate::service::flags::{ContainerFlags, generic_resource};
 use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
@@ -38,7 +39,7 @@ pub(crate) fn merge(flags: &UpdateFlags, spec: &mut ServiceSpec, lookup: Lookup<
     if flags.force == Some(true) {
         spec.task_template.force_update += 1;
     }
-    Ok(())
+    flags.extensions.merge(spec)
 }
 
 pub(super) fn resources(flags: &ResourceFlags, task: &mut TaskSpec) {
@@ -157,13 +158,7 @@ pub(super) fn log_driver(flags: &ContainerFlags, task: &mut TaskSpec, lookup: Lo
     task.log_driver = Some(Driver { name: name.to_owned(), options: pairs(&options) });
 }
 
-/// An empty value removes the label.
 pub(super) fn version_labels(flags: &ServiceFlags, labels: &mut Labels) {
-    for (name, value) in [(RELOAD_LABEL, &flags.reload_signal), (PIN_LABEL, &flags.pin)] {
-        match value.as_deref() {
-            Some("") => labels.remove(name),
-            Some(value) => labels.insert(name.to_owned(), value.to_owned()),
-            None => continue,
-        };
-    }
+    merge_label(labels, RELOAD_LABEL, flags.reload_signal.as_deref());
+    merge_label(labels, PIN_LABEL, flags.pin.as_deref());
 }

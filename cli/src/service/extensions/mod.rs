@@ -1,0 +1,33 @@
+//! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
+
+use crate::cli::Cli;
+use crate::error::CliResult;
+use crate::render::canary::{describe_canary, read_canary};
+use swarm_types::{Labels, Service, ServiceSpec};
+
+#[derive(clap::Args, Debug, Default)]
+pub(crate) struct ExtensionFlags {}
+
+impl ExtensionFlags {
+    /// Runs after all other flags, for `create` and for `update`.
+    pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
+        let _ = spec;
+        Ok(())
+    }
+}
+
+/// Returns the sections that follow those of Docker.
+pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
+    let mut text = String::new();
+    text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
+    Ok(text)
+}
+
+/// Stores the value of a flag. An empty value removes the label.
+pub(super) fn merge_label(labels: &mut Labels, name: &str, value: Option<&str>) {
+    match value {
+        Some("") => labels.remove(name),
+        Some(value) => labels.insert(name.to_owned(), value.to_owned()),
+        None => None,
+    };
+}
