@@ -5,7 +5,7 @@ use crate::error::CliResult;
 use crate::render::canary::{describe_canary, read_canary};
 use swarm_types::{Labels, Service, ServiceSpec};
 
-#[derive(clap::Args, Debug, Default)]
+#[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ExtensionFlags {}
 
 impl ExtensionFlags {
