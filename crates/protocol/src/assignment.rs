@@ -118,6 +118,7 @@ mod tests {
             id: TaskId::from_random([n; 16]),
             spec: SpecId::from_random([1; 16]),
             slot: 1,
+            primary: None,
             desired_state,
             recorded_state: TaskState::Assigned,
             attachments: vec![],

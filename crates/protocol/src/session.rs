@@ -276,6 +276,9 @@ pub struct AssignedTask {
     pub spec: SpecId,
     /// 1…N for replicated services. Zero for global services, whose container names use the node id.
     pub slot: u64,
+    /// The task of this node in whose network namespace a sidecar runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<TaskId>,
     pub desired_state: TaskState,
     /// The observed state in the store. An agent that lost its records must not go back behind it.
     pub recorded_state: TaskState,

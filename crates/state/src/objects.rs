@@ -354,6 +354,9 @@ pub struct Task {
     /// The desired state stays `ready` until the predecessor has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Box<Predecessor>>,
+    /// The task in whose network namespace a sidecar runs. Both have the same slot and the same node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<Box<TaskId>>,
     /// Set on the old task and its successors while the slot moves off a drained node. Until this time the old task may keep running, and
     /// the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -482,6 +485,7 @@ impl Task {
             desired_state: TaskState::Running,
             start_after: None,
             predecessor: None,
+            primary: None,
             drain_deadline: None,
             restarts: ThinVec::new(),
             failures: ThinVec::new(),
@@ -498,6 +502,11 @@ impl Task {
     #[must_use]
     pub fn predecessor(&self) -> Option<Predecessor> {
         self.predecessor.as_deref().copied()
+    }
+
+    #[must_use]
+    pub fn primary(&self) -> Option<TaskId> {
+        self.primary.as_deref().copied()
     }
 
     /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.

@@ -62,6 +62,7 @@ impl State {
             service_histories,
             tasks,
             managers: _,
+            sidecars: _,
             ports: _,
             addresses: _,
             spec_uses: _,

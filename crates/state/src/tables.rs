@@ -24,6 +24,8 @@ pub struct State {
     /// The nodes that have a manager address.
     pub(crate) managers: OrdSet<NodeId>,
     pub(crate) services: NamedTable<Service>,
+    /// The sidecars by the name of their primary, which need not exist.
+    pub(crate) sidecars: OrdSet<(String, Option<ServiceId>)>,
     pub(crate) service_histories: OrdMap<ServiceId, Arc<crate::ServiceHistory>>,
     pub(crate) tasks: TaskTable,
     pub(crate) specs: OrdMap<SpecId, Arc<SharedSpec>>,
@@ -394,6 +396,7 @@ impl State {
             Object::ServiceHistory(new) => self.service_histories.insert(new.service, new).map(Object::ServiceHistory),
             Object::Service(new) => {
                 let old = self.services.insert(Arc::clone(&new));
+                self.index_sidecar(old.as_deref(), Some(&new));
                 self.use_service_specs(&new, 1);
                 if let Some(old) = &old {
                     self.use_service_specs(old, -1);
@@ -452,6 +455,7 @@ impl State {
             Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
             Key::Service(id) => {
                 let old = self.services.remove(&id)?;
+                self.index_sidecar(Some(&old), None);
                 self.use_service_specs(&old, -1);
                 self.release_endpoint(&old);
                 self.service_histories.remove(&id);

@@ -1,7 +1,12 @@
-//! Converts stored objects to their Engine API form.
+//! Converts stored objects to their Engine API form, and relates sidecars to their primaries.
 
 use crate::{Network, Service, State, Task};
-use swarm_types::{self as api, SharedSpec};
+use std::sync::Arc;
+use swarm_types::{
+    self as api, ServiceMode, ServiceSpec, SharedSpec,
+    access::stack_of,
+    sidecar::{is_sidecar, primary_name},
+};
 
 impl Service {
     #[must_use]
@@ -123,6 +128,45 @@ impl Network {
 }
 
 impl State {
+    /// Returns the service that a sidecar runs beside.
+    #[must_use]
+    pub fn primary_of(&self, sidecar: &ServiceSpec) -> Option<&Arc<Service>> {
+        let name = primary_name(&sidecar.labels)?;
+        self.service_named(&name).filter(|primary| primary.current.spec.name == name && can_pair(&primary.current.spec, sidecar))
+    }
+
+    /// Returns the sidecars of a service with this spec, which need not be stored.
+    pub fn sidecars_of(&self, primary: &ServiceSpec) -> impl Iterator<Item = &Arc<Service>> + use<'_> {
+        Vec::from_iter(self.sidecars_naming(&primary.name).filter(|sidecar| can_pair(primary, &sidecar.current.spec))).into_iter()
+    }
+
+    /// Returns the sidecars of any stack whose label names this service.
+    pub fn sidecars_naming(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
+        let entries = (!self.sidecars.is_empty()).then(|| self.sidecars.range((name.to_owned(), None)..));
+        entries.into_iter().flatten().take_while(move |(primary, _)| primary == name).filter_map(|(_, id)| self.service((*id)?))
+    }
+
+    /// Returns the mode that the API shows. A sidecar has the mode of its primary, and no replica without one.
+    #[must_use]
+    pub fn effective_mode(&self, service: &Service) -> ServiceMode {
+        let spec = &service.current.spec;
+        match self.primary_of(spec) {
+            Some(primary) => primary.current.spec.mode.clone(),
+            None if is_sidecar(&spec.labels) => {
+                ServiceMode { replicated: Some(api::ReplicatedService { replicas: Some(0) }), ..ServiceMode::default() }
+            }
+            None => spec.mode.clone(),
+        }
+    }
+
+    pub(crate) fn index_sidecar(&mut self, old: Option<&Service>, new: Option<&Service>) {
+        let entry = |service: &Service| Some((primary_name(&service.current.spec.labels)?, Some(service.id)));
+        if let Some(old) = old.and_then(entry) {
+            self.sidecars.remove(&old);
+        }
+        self.sidecars.extend(new.and_then(entry));
+    }
+
     /// Returns the API form of a task, including its network attachments.
     #[must_use]
     pub fn api_task(&self, task: &Task) -> Option<api::Task> {
@@ -134,4 +178,10 @@ impl State {
         api_task.networks_attachments = attached.collect();
         Some(api_task)
     }
+}
+
+/// A sidecar joins only a service of its own stack, so both have the same owners, restrictions and quota.
+fn can_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> bool {
+    let is_job = primary.mode.replicated_job.is_some() || primary.mode.global_job.is_some();
+    !is_job && !is_sidecar(&primary.labels) && stack_of(&primary.labels) == stack_of(&sidecar.labels)
 }

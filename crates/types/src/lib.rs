@@ -35,6 +35,7 @@ pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
+pub use extensions::sidecar;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL};
 pub use ids::*;
 pub use mount::*;

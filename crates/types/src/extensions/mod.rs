@@ -2,6 +2,8 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
+pub mod sidecar;
+
 use crate::{
     Labels, ROUTE_LABEL, Release,
     access::{API_LABEL, ServiceAccount},
@@ -20,6 +22,7 @@ const RELOAD_SIGNALS: [&str; 9] = ["HUP", "USR1", "USR2", "INT", "QUIT", "ALRM",
 pub struct Extensions {
     /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
     pub min_release: Option<Release>,
+    pub sidecar: sidecar::SidecarSharing,
     /// The rights of the socket that each task gets.
     pub service_account: Option<ServiceAccount>,
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
@@ -51,6 +54,9 @@ const LABELS: &[Label] = &[
         expected: "viewer, operator or deployer, optionally followed by :cluster",
         parse: |extensions, value| ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account)),
     },
+    sidecar::PRIMARY,
+    sidecar::VOLUMES,
+    sidecar::NAMESPACES,
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
     Label {
         name: RELOAD_LABEL,

@@ -245,6 +245,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         id: task.id,
         spec: task.spec,
         slot: task.slot,
+        primary: task.primary(),
         desired_state: task.desired_state,
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
