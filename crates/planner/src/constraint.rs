@@ -1,17 +1,25 @@
-//! Parses placement constraints (`key==value`, `key!=value`) and spread descriptors, and evaluates them on nodes.
+//! Parses placement constraints and spread descriptors, and evaluates them on nodes.
+//!
+//! A text with `==` or `!=` is read as in Docker. Docker rejects every other text, so `in`, `exists` and the comparisons change the meaning
+//! of no valid constraint.
 
 use ipnet::IpNet;
-use std::net::IpAddr;
+use std::{
+    cmp::Ordering::{self, Equal, Greater, Less},
+    net::IpAddr,
+};
 use swarm_state::Node;
 
 const NODE_LABELS: &str = "node.labels.";
 const ENGINE_LABELS: &str = "engine.labels.";
+/// A sign precedes the signs that it starts with.
+const COMPARISONS: [(&str, &[Ordering]); 4] = [("<=", &[Less, Equal]), (">=", &[Greater, Equal]), ("<", &[Less]), (">", &[Greater])];
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Constraint {
     subject: Subject,
-    equal: bool,
-    value: Value,
+    condition: Condition,
+    is_negated: bool,
 }
 
 /// The node attribute that a constraint tests. Fixed keys ignore case; label names do not.
@@ -27,11 +35,16 @@ enum Subject {
     EngineLabel(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Value {
+#[derive(Debug, Clone)]
+enum Condition {
     /// Stored in lower case, because the comparison ignores case.
-    Text(String),
-    Subnet(IpNet),
+    OneOf(Vec<String>),
+    InSubnets(Vec<IpNet>),
+    Exists,
+    Compares {
+        bound: f64,
+        accepted: &'static [Ordering],
+    },
 }
 
 /// A malformed constraint. The messages are Docker's where Docker has one.
@@ -49,6 +62,12 @@ pub enum ConstraintError {
          node.labels.<label> or engine.labels.<label>"
     )]
     UnknownKey(String),
+    #[error("key '{0}' is invalid: exists, <, <=, > and >= need node.labels.<label> or engine.labels.<label>")]
+    NoLabel(String),
+    #[error("value '{0}' is invalid: expected a number such as 16 or 2.5")]
+    Number(String),
+    #[error("value '{0}' is invalid: expected a list such as (a, b)")]
+    List(String),
 }
 
 pub fn parse_constraints(texts: &[String]) -> Result<Vec<Constraint>, ConstraintError> {
@@ -57,48 +76,89 @@ pub fn parse_constraints(texts: &[String]) -> Result<Vec<Constraint>, Constraint
 
 impl Constraint {
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
-        let (key, value, equal) = match (text.split_once("=="), text.split_once("!=")) {
-            (Some((key, value)), _) => (key.trim(), value.trim(), true),
-            (None, Some((key, value))) => (key.trim(), value.trim(), false),
-            (None, None) => return Err(ConstraintError::Operator),
+        let (key, value, is_negated) = match (text.split_once("=="), text.split_once("!=")) {
+            (Some((key, value)), _) => (key.trim(), value.trim(), false),
+            (None, Some((key, value))) => (key.trim(), value.trim(), true),
+            (None, None) => return Self::parse_extended(text.trim()),
         };
+        Self::one_of(key, &[value], is_negated)
+    }
+
+    fn parse_extended(text: &str) -> Result<Self, ConstraintError> {
+        let (key, rest) = text.split_at(text.find(|c: char| c.is_whitespace() || "<>=".contains(c)).ok_or(ConstraintError::Operator)?);
+        let rest = rest.trim_start();
+        if let Some((number, accepted)) = COMPARISONS.iter().find_map(|(sign, accepted)| Some((rest.strip_prefix(sign)?.trim(), *accepted)))
+        {
+            let subject = Subject::parse_label(key)?;
+            let bound = parse_number(number).ok_or_else(|| ConstraintError::Number(number.to_owned()))?;
+            return Ok(Self { subject, condition: Condition::Compares { bound, accepted }, is_negated: false });
+        }
+        let after_not = strip_word(rest, "not");
+        let is_negated = after_not.is_some();
+        let rest = after_not.unwrap_or(rest);
+        if strip_word(rest, "exists") == Some("") {
+            return Ok(Self { subject: Subject::parse_label(key)?, condition: Condition::Exists, is_negated });
+        }
+        let list = strip_word(rest, "in").ok_or(ConstraintError::Operator)?;
+        let values =
+            list.strip_prefix('(').and_then(|list| list.strip_suffix(')')).ok_or_else(|| ConstraintError::List(list.to_owned()))?;
+        Self::one_of(key, &values.split(',').map(str::trim).collect::<Vec<_>>(), is_negated)
+    }
+
+    fn one_of(key: &str, values: &[&str], is_negated: bool) -> Result<Self, ConstraintError> {
+        let invalid = |value: &str| ConstraintError::Value(value.to_owned());
         if !is_key(key) {
             return Err(ConstraintError::Key(key.to_owned()));
         }
-        if !is_value(value) {
-            return Err(ConstraintError::Value(value.to_owned()));
+        if let Some(value) = values.iter().find(|value| !is_value(value)) {
+            return Err(invalid(value));
         }
         let subject = Subject::parse(key)?;
-        let value = match subject {
-            Subject::Ip => Value::Subnet(parse_subnet(value).ok_or_else(|| ConstraintError::Value(value.to_owned()))?),
-            _ => Value::Text(value.to_lowercase()),
+        let condition = if subject == Subject::Ip {
+            Condition::InSubnets(values.iter().map(|value| parse_subnet(value).ok_or_else(|| invalid(value))).collect::<Result<_, _>>()?)
+        } else {
+            Condition::OneOf(values.iter().map(|value| value.to_lowercase()).collect())
         };
-        Ok(Self { subject, equal, value })
+        Ok(Self { subject, condition, is_negated })
     }
 
-    /// Whether the node satisfies the constraint. An absent label counts as empty.
+    /// Whether the node satisfies the constraint. An absent label satisfies only `!=`, `not in` and `not exists`.
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
-        let description = &node.api.description;
-        let actual = match &self.subject {
-            Subject::Id => node.api.id.as_str(),
-            Subject::Hostname => &description.hostname,
-            Subject::Ip => &node.api.status.addr,
-            Subject::Role => node.role.as_str(),
-            Subject::Os => &description.platform.os,
-            Subject::Arch => &description.platform.architecture,
-            Subject::NodeLabel(label) => node.api.spec.labels.get(label).map_or("", String::as_str),
-            Subject::EngineLabel(label) => description.engine.labels.get(label).map_or("", String::as_str),
-        };
-        let same = match &self.value {
-            Value::Text(value) => equal_ignoring_case(actual, value),
-            Value::Subnet(subnet) => actual.parse().is_ok_and(|node: IpAddr| subnet.contains(&node)),
-        };
-        same == self.equal
+        let holds = self.subject.value(node).is_some_and(|actual| match &self.condition {
+            Condition::OneOf(values) => values.iter().any(|value| equal_ignoring_case(actual, value)),
+            Condition::InSubnets(subnets) => actual.parse().is_ok_and(|node: IpAddr| subnets.iter().any(|subnet| subnet.contains(&node))),
+            Condition::Exists => true,
+            Condition::Compares { bound, accepted } => {
+                parse_number(actual).and_then(|number| number.partial_cmp(bound)).is_some_and(|order| accepted.contains(&order))
+            }
+        });
+        holds != self.is_negated
     }
 }
 
 impl Subject {
+    fn value<'a>(&self, node: &'a Node) -> Option<&'a str> {
+        let description = &node.api.description;
+        Some(match self {
+            Self::Id => node.api.id.as_str(),
+            Self::Hostname => &description.hostname,
+            Self::Ip => &node.api.status.addr,
+            Self::Role => node.role.as_str(),
+            Self::Os => &description.platform.os,
+            Self::Arch => &description.platform.architecture,
+            Self::NodeLabel(label) => node.api.spec.labels.get(label)?,
+            Self::EngineLabel(label) => description.engine.labels.get(label)?,
+        })
+    }
+
+    fn parse_label(key: &str) -> Result<Self, ConstraintError> {
+        match Self::parse(key) {
+            Ok(subject @ (Self::NodeLabel(_) | Self::EngineLabel(_))) if is_key(key) => Ok(subject),
+            _ => Err(ConstraintError::NoLabel(key.to_owned())),
+        }
+    }
+
     fn parse(key: &str) -> Result<Self, ConstraintError> {
         let label = |prefix: &str| {
             let (head, label) = key.split_at_checked(prefix.len())?;
@@ -168,6 +228,17 @@ fn equal_ignoring_case(actual: &str, lower: &str) -> bool {
     actual.eq_ignore_ascii_case(lower) || !actual.is_ascii() && actual.to_lowercase() == lower
 }
 
+/// Returns the text after a whole word, regardless of its case.
+fn strip_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
+    let (head, rest) = text.split_at_checked(word.len())?;
+    (head.eq_ignore_ascii_case(word) && !rest.starts_with(char::is_alphanumeric)).then(|| rest.trim_start())
+}
+
+/// Accepts only decimal notation, so that a label such as `inf` or `1e5` is no number.
+fn parse_number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|_| text.bytes().all(|b| b.is_ascii_digit() || b"+-.".contains(&b)))
+}
+
 fn parse_subnet(text: &str) -> Option<IpNet> {
     match text.split_once('/') {
         Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
@@ -185,6 +256,9 @@ mod tests {
         node.role = Role::Manager;
         node.api.spec.labels.insert("zone".into(), "East 1".into());
         node.api.description.engine.labels.insert("disk".into(), "ssd".into());
+        for (name, value) in [("cores", "16"), ("empty", ""), ("limit", "inf"), ("note", "not in (a)")] {
+            node.api.spec.labels.insert(name.into(), value.into());
+        }
         node.api.status.addr = "10.1.2.3".into();
         node
     }
@@ -226,6 +300,40 @@ mod tests {
     }
 
     #[test]
+    fn a_list_and_exists_have_exact_negations() {
+        for (key, condition, expected) in [
+            ("node.labels.zone", "in (west, EAST 1)", true),
+            ("node.labels.zone", "IN(east,west)", false),
+            ("node.labels.missing", "in (a)", false),
+            ("node.hostname", "in (alpha)", true),
+            ("node.ip", "in (10.9.9.9, 10.1.0.0/16)", true),
+            ("node.labels.empty", "exists", true),
+            ("engine.labels.disk", "exists", true),
+            ("node.labels.disk", "exists", false),
+        ] {
+            assert_eq!(matches(&format!("{key} {condition}")), expected, "{key} {condition}");
+            assert_eq!(matches(&format!(" {key}  not {condition} ")), !expected, "{key} not {condition}");
+        }
+    }
+
+    #[test]
+    fn only_numbers_compare() {
+        for (comparison, expected) in [(">9", true), (">16", false), (" >= 16.0", true), ("<=16", true), ("<16", false), ("> -0.5", true)] {
+            assert_eq!(matches(&format!("node.labels.cores{comparison}")), expected, "{comparison}");
+        }
+        for label in ["missing", "empty", "zone", "limit"] {
+            assert!(!matches(&format!("node.labels.{label} < 1")) && !matches(&format!("node.labels.{label} >= 1")), "{label}");
+        }
+    }
+
+    #[test]
+    fn the_value_of_a_docker_constraint_stays_text() {
+        assert!(matches("node.labels.note == not in (a)"));
+        assert!(!matches("node.labels.zone == exists"));
+        assert!(!matches("node.labels.cores == 16.0"));
+    }
+
+    #[test]
     fn malformed_constraints_name_their_error() {
         let error = |text: &str| Constraint::parse(text).expect_err("must fail").to_string();
         assert_eq!(error("node.role"), "constraint expected one operator from ==, !=");
@@ -234,6 +342,13 @@ mod tests {
         assert_eq!(error("node.role=="), "value '' is invalid");
         assert_eq!(error("node.labels.a==ä"), "value 'ä' is invalid");
         assert_eq!(error("node.ip==10.1"), "value '10.1' is invalid");
+        for text in ["node.role = manager", "node.labels.a=>1", "node.labels.a inside (b)", "node.labels.a exists b", "a not", "a ää"] {
+            assert_eq!(error(text), "constraint expected one operator from ==, !=");
+        }
+        assert_eq!(error("node.labels.a in (b,)"), "value '' is invalid");
+        assert_eq!(error("node.labels.a in b, c"), "value 'b, c' is invalid: expected a list such as (a, b)");
+        assert_eq!(error("node.labels.a > 8G"), "value '8G' is invalid: expected a number such as 16 or 2.5");
+        assert!(error("node.hostname > 1").starts_with("key 'node.hostname' is invalid: exists, <"));
         assert!(error("node.rack==1").starts_with("key 'node.rack' is unknown"));
         assert!(error("node.labels.==1").starts_with("key 'node.labels.' is unknown"));
     }

@@ -357,10 +357,12 @@ pub struct Task {
     /// The task in whose network namespace a sidecar runs. Both have the same slot and the same node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<Box<TaskId>>,
-    /// Set on the old task and its successors while the slot moves off a drained node. Until this time the old task may keep running, and
+    /// Set on the old task and its successors during a drain or a relocation of the slot. Until this time the old task may keep running, and
     /// the move counts against the parallelism.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_deadline: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocation: Option<Box<crate::Relocation>>,
     /// The slot's restarts with this template, oldest first, including the one that created this task. Holds at most `max_attempts`
     /// entries.
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
@@ -487,6 +489,7 @@ impl Task {
             predecessor: None,
             primary: None,
             drain_deadline: None,
+            relocation: None,
             restarts: ThinVec::new(),
             failures: ThinVec::new(),
             replaced: false,

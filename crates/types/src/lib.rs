@@ -36,6 +36,7 @@ pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
 pub use extensions::sidecar;
+pub use extensions::placement;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL};
 pub use ids::*;
 pub use mount::*;

@@ -3,6 +3,7 @@
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
 pub mod sidecar;
+pub mod placement;
 
 use crate::{
     Labels, ROUTE_LABEL, Release,
@@ -23,6 +24,7 @@ pub struct Extensions {
     /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
     pub min_release: Option<Release>,
     pub sidecar: sidecar::SidecarSharing,
+    pub affinity: placement::Affinity,
     /// The rights of the socket that each task gets.
     pub service_account: Option<ServiceAccount>,
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
@@ -57,6 +59,18 @@ const LABELS: &[Label] = &[
     sidecar::PRIMARY,
     sidecar::VOLUMES,
     sidecar::NAMESPACES,
+    Label {
+        name: placement::WITH_LABEL,
+        since: Release::FIRST,
+        expected: placement::EXPECTED_NAMES,
+        parse: |extensions, value| placement::parse_names(value).map(|names| extensions.affinity.with = names),
+    },
+    Label {
+        name: placement::NEVER_WITH_LABEL,
+        since: Release::FIRST,
+        expected: placement::EXPECTED_NAMES,
+        parse: |extensions, value| placement::parse_names(value).map(|names| extensions.affinity.never_with = names),
+    },
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
     Label {
         name: RELOAD_LABEL,
