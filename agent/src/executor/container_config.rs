@@ -8,6 +8,7 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -17,6 +18,7 @@ use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,
     RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
+    sidecar::{SidecarSharing, VolumeAccess},
 };
 
 /// Docker's default.
@@ -75,6 +77,7 @@ pub struct ContainerConfig {
     pub log_driver: Option<Driver>,
     /// A predefined engine network such as `host`. Without it and without attachments, the engine uses its default network.
     pub network: Option<String>,
+    pub primary: Option<PrimaryContainer>,
     /// The ingress network comes first.
     pub attachments: Vec<Attachment>,
     /// The endpoints on node-local networks. Their aliases are the names that the engine resolves.
@@ -89,6 +92,14 @@ pub struct ContainerConfig {
     /// Skips the pull of an image that is already on the host.
     pub prefer_offline_image: bool,
     pub registry_auth: Option<Arc<RegistryAuth>>,
+}
+
+/// The container whose namespaces a sidecar joins.
+#[derive(Debug, Clone, PartialEq)]
+pub struct PrimaryContainer {
+    pub task_id: TaskId,
+    pub name: String,
+    pub sharing: SidecarSharing,
 }
 
 /// A container's endpoint on an overlay network.
@@ -140,6 +151,7 @@ impl ContainerConfig {
             resources: shared.template.resources.clone(),
             log_driver: shared.template.log_driver.clone().or_else(|| node.task_defaults.log_driver.clone()),
             network: engine_network(shared, task.attachments.is_empty())?,
+            primary: None,
             node_local: node_local_attachments(task, shared, networks),
             attachments,
             host_ports,
@@ -149,6 +161,37 @@ impl ContainerConfig {
             prefer_offline_image,
             registry_auth: None,
         })
+    }
+
+    /// Makes the container a sidecar with the template `own`. Its own mounts hide those of the primary.
+    ///
+    /// The engine's `VolumesFrom` would also share the primary's secrets and the socket of its service account.
+    pub fn join_primary(
+        &mut self,
+        own: &SharedSpec,
+        primary: &AssignedTask,
+        template: &SharedSpec,
+        node: &NodeContext,
+    ) -> Result<(), ContainerConfigError> {
+        let sharing = SidecarSharing::of(&own.service_labels);
+        self.primary = Some(PrimaryContainer { task_id: primary.id, name: container_name(primary, template, self.node_id), sharing });
+        let Some(access) = sharing.volumes else { return Ok(()) };
+        let context = TemplateContext::new(primary, template, self.node_id, node);
+        for mut mount in template.template.container_spec.iter().flat_map(|spec| &spec.mounts).cloned() {
+            context.mount(&mut mount)?;
+            mount.read_only |= access == VolumeAccess::ReadOnly;
+            if mount.kind == MountType::Volume {
+                mount.volume_options.get_or_insert_default().no_copy = true;
+            }
+            if !mount.source.is_empty() && !self.mounts_at(&mount.target) {
+                self.spec.mounts.push(mount);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn mounts_at(&self, target: &str) -> bool {
+        self.spec.mounts.iter().any(|mount| Path::new(&mount.target) == Path::new(target))
     }
 
     /// Returns the engine network that the container joins in addition to its cluster networks.

@@ -1,4 +1,4 @@
-//! Drives one task: performs the action that [`step`] returns, and reports the result to the reconciler.
+//! Drives one task: performs the action that [`GroupRole::step`] returns, and reports the result to the reconciler.
 //!
 //! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a create or a start, so the reconciler knows
 //! which containers exist.
@@ -8,7 +8,8 @@ mod reload;
 use super::{
     record::TaskRecord,
     request_drain::wait_for_requests,
-    step::{Action, Observation, StepInput, TaskGoal, after_fatal_error, step},
+    sidecars::GroupRole,
+    step::{Action, Observation, StepInput, TaskGoal, after_fatal_error},
     watcher::ENGINE_BACKOFF,
 };
 use crate::{
@@ -32,6 +33,7 @@ const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1)
 #[derive(Debug, Clone)]
 pub(super) struct Directive {
     pub(super) goal: TaskGoal,
+    pub(super) role: GroupRole,
     /// The task state that the managers have stored.
     pub(super) recorded: TaskState,
     /// Increases when the container may have changed.
@@ -131,6 +133,7 @@ impl Actor {
                 progress.change_count = directive.change_count;
                 self.observed = Observation::Stale;
             }
+            self.record.primary_pid = self.record.primary_pid.or(directive.role.primary().and_then(|primary| primary.pid));
             let has_assignment = self.context.payloads.borrow().complete;
             let input = StepInput {
                 goal: directive.goal,
@@ -140,7 +143,7 @@ impl Actor {
                 start_blocked: !directive.may_start,
                 has_assignment,
             };
-            match step(&self.record, &input) {
+            match directive.role.step(&self.record, &input) {
                 Action::Wait if self.is_reload_due(&progress) => self.reload(&mut progress).await,
                 Action::Wait => {
                     self.sync_restart_files(&mut progress).await;
@@ -232,6 +235,9 @@ impl Actor {
 
     async fn create(&mut self, progress: &LoopState) -> Result<(), StepError> {
         let mut config = self.container_config()?;
+        if self.record.primary.is_some() && config.primary.is_none() {
+            return Ok(()); // The primary has been removed since the step.
+        }
         config.files = self.files(&config)?;
         let created = self.context.executor.create(&config).await;
         let describe = |text: String| progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text);
@@ -343,7 +349,10 @@ impl Actor {
         // The restriction of a task changes with the policy of its stack.
         let current = network_config.member().and_then(|member| member.tasks.get(&self.id)).unwrap_or(task);
         let config = ContainerConfig::new(task, shared, self.context.node_id, &node, &networks, offline);
-        let config = config.map_err(|error| unresolved(error.to_string()))?;
+        let mut config = config.map_err(|error| unresolved(error.to_string()))?;
+        if let Some((primary, template)) = self.directives.borrow().role.primary().and_then(|primary| primary.template.as_ref()) {
+            config.join_primary(shared, primary, template, &node).map_err(|error| unresolved(error.to_string()))?;
+        }
         Ok(ContainerConfig { registry_auth: self.registry_auth(), restriction: current.restriction.clone(), ..config })
     }
 

@@ -19,6 +19,7 @@ mod reconciler;
 mod record;
 mod record_store;
 mod request_drain;
+mod sidecars;
 mod start_gate;
 mod step;
 mod task_worker;

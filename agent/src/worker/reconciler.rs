@@ -6,6 +6,7 @@ use super::{
     former_nodes::remove_former_containers,
     record::TaskRecord,
     record_store::RecordStore,
+    sidecars::GroupRole,
     step::{Observation, TaskGoal, must_stay_stopped},
     watcher::{EngineUpdate, watch_engine},
 };
@@ -111,6 +112,7 @@ pub(super) struct Reconciler {
     has_full_assignment: bool,
     /// Prevents new actors while all actors are being halted.
     halting: bool,
+    has_sidecars: bool,
     /// The tasks whose container ran at the last list and has not ended since. `None` before the first list.
     listed_as_running: Option<BTreeSet<TaskId>>,
     /// Whether the containers of this agent's former nodes have stopped.
@@ -183,6 +185,7 @@ impl Reconciler {
             list_now,
             has_full_assignment: false,
             halting: false,
+            has_sidecars: false,
             listed_as_running: None,
             former_stopped_rx,
             removals: JoinSet::new(),
@@ -308,6 +311,7 @@ impl Reconciler {
             let recorded = record.status.state;
             self.add(id, record, None, TaskGoal::Removed, recorded);
         }
+        self.update_group_roles();
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
             self.start_actor(id, Observation::Unknown);
         }
@@ -327,6 +331,8 @@ impl Reconciler {
         if !complete && !applied.changes_tasks() {
             return Ok(());
         }
+        // A sidecar must know that its primary stops before it gets its own goal.
+        self.update_group_roles();
         for id in &applied.removed {
             self.update_goal(*id, TaskGoal::Removed, TaskState::New);
         }
@@ -344,6 +350,7 @@ impl Reconciler {
         }
         let added: Vec<(TaskId, Observation)> = new.into_iter().filter_map(|id| Some((id, self.add_assigned(id)?))).collect();
         self.has_full_assignment |= complete;
+        self.update_group_roles();
         self.update_start_permissions();
         for (id, observed) in added {
             self.start_actor(id, observed);
@@ -369,7 +376,10 @@ impl Reconciler {
     }
 
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
-        let directive = Directive { goal, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false, spec: None };
+        self.has_sidecars |= record.primary.is_some();
+        let role = if record.primary.is_some() { GroupRole::Sidecar(Arc::default()) } else { GroupRole::Alone };
+        let directive =
+            Directive { goal, role, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false, spec: None };
         let (directives, _) = watch::channel(directive);
         let entry =
             TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };
@@ -441,6 +451,7 @@ impl Reconciler {
                 self.update_start_permissions();
             }
         }
+        self.update_group_roles();
     }
 
     fn release_interim_statuses(&mut self) {

@@ -28,6 +28,11 @@ pub(crate) struct TaskRecord {
     /// Excludes the ports that the engine chooses.
     #[serde(default)]
     pub(crate) host_ports: Vec<HostPort>,
+    #[serde(default)]
+    pub(crate) primary: Option<TaskId>,
+    /// The process whose network namespace a sidecar has joined.
+    #[serde(default)]
+    pub(crate) primary_pid: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -53,6 +58,8 @@ impl TaskRecord {
             container: None,
             unhealthy: false,
             stale_socket: false,
+            primary: task.primary,
+            primary_pid: None,
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             host_ports: ports.iter().filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect(),

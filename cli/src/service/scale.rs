@@ -38,6 +38,9 @@ async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
     let replicas = values::decimal(replicas).map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
     let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
+    if let Some(primary) = swarm_types::sidecar::primary_name(&before.labels) {
+        return Err(CliError::new(format!("a sidecar has one task for each task of its primary; scale {primary} instead")));
+    }
     let mut after = before.clone();
     if let Some(replicated) = &mut after.mode.replicated {
         replicated.replicas = Some(replicas);

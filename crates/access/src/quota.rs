@@ -6,12 +6,13 @@ use crate::{
     admission::{default_cpus, default_memory},
     grants::is_stack_name,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{canary_count, is_up_to_date, job_size, parse_constraints};
-use swarm_state::{Object, Service, State};
+use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
+    sidecar::{SIDECAR_LABEL, primary_name},
 };
 
 /// The limits for a client that is no admin of the cluster, where the stack has no quota. They protect the memory of the managers, and the
@@ -45,7 +46,8 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
     limits.extend(&policy.quota);
     let mut grown = BTreeMap::new();
     let mut steps = Vec::new();
-    for new in written {
+    let sidecars = scaled_sidecars(state, written);
+    for new in written.iter().copied().filter(|object| !sidecars.contains_key(&object.key())).chain(sidecars.values()) {
         let old = replaced_object(state, new);
         // Old tasks earn no credit here, or each stalled update could take more than the last.
         let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
@@ -76,6 +78,23 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
     }
     // A ceiling need not be exact, so steps of up to one percent do not wait for each other.
     Ok(steps.iter().any(|(resource, step)| policy.quota.contains_key(resource) || *step > limits[resource] / 100))
+}
+
+/// Returns the sidecars of the written primaries, as plain services with the count that the batch gives them.
+fn scaled_sidecars(state: &State, written: &[&Object]) -> BTreeMap<Key, Object> {
+    let services = || written.iter().filter_map(|object| object.as_service());
+    let new = Vec::from_iter(services().filter_map(|service| Some((primary_name(&service.current.spec.labels)?, service))));
+    let mut scaled = BTreeMap::new();
+    for primary in services() {
+        let new = new.iter().filter(|(name, _)| *name == primary.current.spec.name).map(|(_, sidecar)| *sidecar);
+        for mut sidecar in state.sidecars_of(&primary.current.spec).chain(new).cloned() {
+            let spec = Arc::make_mut(&mut Arc::make_mut(&mut sidecar).current.spec);
+            spec.labels.remove(SIDECAR_LABEL);
+            spec.mode.replicated.get_or_insert_default().replicas = Some(service_usage(state, None, primary)[&QuotaResource::Replicas]);
+            scaled.insert(Key::Service(sidecar.id), Object::Service(sidecar));
+        }
+    }
+    scaled
 }
 
 fn replaced_object(state: &State, new: &Object) -> Option<Object> {
@@ -230,6 +249,9 @@ fn spec_usage(state: &State, policy: Option<&StackPolicy>, spec: &ServiceSpec) -
 
 /// Returns the number of tasks that run at once. A global service counts every node that satisfies its constraints.
 fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
+    if let Some(primary) = state.primary_of(spec) {
+        return held_usage(state, None, &Object::Service(Arc::clone(primary)))[&QuotaResource::Replicas];
+    }
     if let Some(replicated) = &spec.mode.replicated {
         replicated.replicas.unwrap_or(1)
     } else if let Some((concurrent, total)) = spec.mode.replicated_job.as_ref().map(job_size) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{
     ServiceSpec,
     deploy::{Dependency, DependencyCondition, StackServiceSpec},
+    sidecar::primary_name,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +42,7 @@ pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderEr
     if let Some(cycle) = find_cycle(&dependencies, &open) {
         return Err(OrderError::Cycle(cycle.into_iter().map(|index| services[index].spec.name.clone()).collect()));
     }
-    let graph = DependencyGraph::new(services.iter().map(|service| (service.spec.name.as_str(), &service.depends_on[..])));
+    let graph = DependencyGraph::new(services.iter().map(|service| (&service.spec, &service.depends_on[..])));
     order.sort_by_key(|index| !graph.goes_first(&services[*index].spec.name));
     Ok(order)
 }
@@ -65,7 +66,13 @@ fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<us
             Some(index) => Some(Ok(*index)),
         }
     };
-    services.iter().map(|service| service.depends_on.iter().filter_map(|entry| resolve(service, entry)).collect()).collect()
+    let resolve_primary = |service: &StackServiceSpec| {
+        resolve(
+            service,
+            &Dependency { service: primary_name(&service.spec.labels)?, condition: DependencyCondition::Started, optional: false },
+        )
+    };
+    services.iter().map(|it| it.depends_on.iter().filter_map(|entry| resolve(it, entry)).chain(resolve_primary(it)).collect()).collect()
 }
 
 /// Each service with an open dependency depends on another such service, so a walk along them returns to one.
@@ -91,30 +98,44 @@ pub(crate) fn awaits_completion(dependency: &Dependency) -> bool {
 
 pub(crate) struct DependencyGraph<'a> {
     declared: BTreeMap<&'a str, &'a [Dependency]>,
+    /// The primary of each sidecar.
+    primaries: BTreeMap<&'a str, &'a str>,
     migrations: BTreeSet<&'a str>,
     /// The migrations and all that they depend on.
     first: BTreeSet<&'a str>,
 }
 
 impl<'a> DependencyGraph<'a> {
-    pub(crate) fn new(services: impl Iterator<Item = (&'a str, &'a [Dependency])>) -> Self {
-        let declared: BTreeMap<_, _> = services.collect();
+    pub(crate) fn new(services: impl Iterator<Item = (&'a ServiceSpec, &'a [Dependency])>) -> Self {
+        let mut declared = BTreeMap::new();
+        let mut primaries = BTreeMap::new();
+        for (spec, dependencies) in services {
+            declared.insert(spec.name.as_str(), dependencies);
+            primaries.extend(primary_name(&spec.labels).map(|primary| (spec.name.as_str(), primary)));
+        }
+        let primaries: BTreeMap<_, _> =
+            primaries.into_iter().filter_map(|(name, of)| Some((name, *declared.get_key_value(&*of)?.0))).collect();
         let entries = || declared.values().copied().flatten();
         let migrations: BTreeSet<_> = entries().filter(|entry| awaits_completion(entry)).map(|entry| entry.service.as_str()).collect();
         let mut first = BTreeSet::new();
         let mut unvisited = Vec::from_iter(migrations.iter().copied());
         while let Some(name) = unvisited.pop() {
             if first.insert(name) {
+                unvisited.extend(primaries.get(name));
                 unvisited.extend(declared.get(name).copied().into_iter().flatten().map(|entry| entry.service.as_str()));
             }
         }
-        Self { declared, migrations, first }
+        Self { declared, primaries, migrations, first }
     }
 
     /// Returns what a service waits for: its dependencies, and every migration unless it goes first.
+    ///
+    /// A sidecar waits with its primary and never for it, because the new tasks of the primary wait for their sidecars.
     pub(crate) fn prerequisites(&self, name: &str) -> impl Iterator<Item = (&'a str, DependencyCondition)> {
-        let declared = self.declared.get(name).copied().into_iter().flatten().map(|entry| (&*entry.service, entry.condition));
-        let migrations = (!self.goes_first(name)).then_some(&self.migrations).into_iter().flatten();
+        let primary = self.primaries.get(name).copied();
+        let declared = [Some(name), primary].map(|name| self.declared.get(name?).copied()).into_iter().flatten().flatten();
+        let declared = declared.map(|entry| (&*entry.service, entry.condition)).filter(move |(other, _)| Some(*other) != primary);
+        let migrations = (!self.goes_first(primary.unwrap_or(name))).then_some(&self.migrations).into_iter().flatten();
         declared.chain(migrations.map(|migration| (*migration, DependencyCondition::CompletedSuccessfully)))
     }
 

@@ -9,6 +9,7 @@ use swarm_types::{
     Extensions, ROUTE_LABEL, ServiceSpec,
     access::API_LABEL,
     deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions},
+    sidecar::{SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, is_sidecar, primary_name},
 };
 
 /// The plan of a new service shows only these fields. The stack file has the others.
@@ -22,8 +23,10 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
     let Some(old) = before.service(new.id) else {
         let mut fields = diff_from(&ServiceSpec::default(), &PayloadVersions::new());
         fields.retain(|field| NEW_SERVICE_FIELDS.contains(&field.path.as_str()));
+        let labels = &new.current.spec.labels;
         let effect = match new.current.spec.mode.replicated {
             _ if new.job.is_some() => "runs the job".to_owned(),
+            _ if is_sidecar(labels) => format!("starts a task beside each task of {}", primary_name(labels).unwrap_or_default()),
             Some(_) => format!("starts {}", count_tasks(replicas(new))),
             None => "starts a task on each matching node".to_owned(),
         };
@@ -69,7 +72,7 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
     let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
     let mut outdated = tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64;
     let mut effects = Vec::new();
-    if new.current.spec.mode.replicated.is_some() {
+    if new.current.spec.mode.replicated.is_some() && !is_sidecar(&new.current.spec.labels) {
         let [from, to] = [old, new].map(replicas);
         outdated = outdated.min(to);
         effects.extend((from != to).then(|| format!("{} {}", if from < to { "adds" } else { "stops" }, count_tasks(from.abs_diff(to)))));
@@ -96,6 +99,7 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
             ("EndpointSpec", _) => "the endpoint".to_owned(),
             ("Labels", label @ (API_LABEL | ROUTE_LABEL)) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Image") => "the image".to_owned(),
+            ("Labels", label @ (SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL)) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Env") => "the environment".to_owned(),
             ("TaskTemplate", path) => format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?),
             _ => return None,

@@ -72,6 +72,10 @@ impl DirtySet {
         self.services.remove_entry(&id)
     }
 
+    pub(crate) fn take_service(&mut self, service: ServiceId) -> DirtySlots {
+        self.services.remove(&service).unwrap_or_default()
+    }
+
     /// Marks again what a pass could not finish.
     pub(crate) fn requeue_slots(&mut self, service: ServiceId, mut dirty: DirtySlots) {
         // The pass has marked few slots, whereas `dirty` may hold all slots of the service.

@@ -22,6 +22,7 @@ mod plan;
 mod planner;
 mod planning_pass;
 mod scheduler;
+mod sidecars;
 
 // Changes and queries for the API and the dispatcher.
 mod attachments;
@@ -67,6 +68,7 @@ pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::placement_preview::preview_placement;
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
+pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
 pub use waiting::{SLOW_START, is_restart, is_slow_start, waiting_reason};

@@ -15,6 +15,7 @@ use crate::{
         schedule,
         swaps::{find_swaps, is_handover_blocked},
     },
+    sidecars::{ServiceQueue, mark_groups},
     slots::{ServiceView, SlotKey, set_membership},
     template::Templates,
 };
@@ -107,6 +108,7 @@ impl Planner {
     pub fn observe(&mut self, events: &[Event], state: &State) {
         let mut specs_gone = Vec::new();
         for event in events {
+            mark_groups(&mut self.dirty_set, state, event);
             match (&event.key, &event.old, &event.new) {
                 (Key::Task(_), old, new) => {
                     self.observe_task(old.as_ref().and_then(Object::as_task), new.as_ref().and_then(Object::as_task))
@@ -194,7 +196,8 @@ impl Planner {
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
         let mut progress = Progress::Complete;
         let mut reconciled = BTreeSet::new();
-        while let Some((id, mut dirty)) = pass.dirty_set.take_service_after(reconciled.last().copied()) {
+        let mut services = ServiceQueue::default();
+        while let Some((id, mut dirty)) = services.next(&mut pass) {
             progress = reconcile_service(&mut pass, id, &mut dirty);
             reconciled.insert(id);
             match progress {

@@ -106,6 +106,11 @@ impl<'a> PlanningPass<'a> {
         self.changes
     }
 
+    /// Counts the changes that the scheduler will add.
+    pub(crate) fn expect_changes(&mut self, count: usize) {
+        self.changes += count;
+    }
+
     pub(crate) fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {
         self.services.get(&id).or_else(|| self.state.service(id))
     }

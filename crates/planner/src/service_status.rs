@@ -1,7 +1,7 @@
 //! Counts the running, desired and completed tasks of a service for `service ls`.
 
 use swarm_state::{Service, State, TaskClass};
-use swarm_types::{ReplicatedJob, ServiceStatus, TaskState};
+use swarm_types::{ReplicatedJob, ServiceStatus, TaskState, sidecar::is_sidecar};
 
 #[must_use]
 pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
@@ -21,6 +21,9 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     }
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.global.is_some() || mode.global_job.is_some()) {
+        _ if is_sidecar(&service.current.spec.labels) => {
+            state.primary_of(&service.current.spec).map_or(0, |primary| service_status(state, primary).desired_tasks)
+        }
         (Some(job), _) => job_size(job).0,
         (None, true) => desired_count,
         (None, false) => replicas(service),

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, TaskState};
+use swarm_types::{NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum SlotKey {
@@ -15,14 +15,17 @@ pub(crate) enum SlotKey {
     Number(u64),
     /// A slot of a global service.
     Node(NodeId),
+    /// A slot of a sidecar.
+    Primary(TaskId),
 }
 
 impl SlotKey {
     /// Returns the task's slot, which never changes.
     pub(crate) fn of(task: &Task) -> Self {
-        match (task.slot, task.node_id) {
-            (0, Some(node)) => Self::Node(node),
-            (slot, _) => Self::Number(slot),
+        match (task.primary(), task.slot, task.node_id) {
+            (Some(primary), ..) => Self::Primary(primary),
+            (None, 0, Some(node)) => Self::Node(node),
+            (None, slot, _) => Self::Number(slot),
         }
     }
 }
@@ -78,6 +81,7 @@ pub(crate) struct ServiceView {
     /// With a `SlotKey` as its key, this map would take two thirds more memory.
     by_number: BTreeMap<u64, Slot>,
     by_node: BTreeMap<NodeId, Slot>,
+    by_primary: BTreeMap<TaskId, Slot>,
     taken: usize,
     /// The numbers of the unoccupied slots below `unscanned`.
     free: BTreeSet<u64>,
@@ -91,8 +95,8 @@ pub(crate) struct ServiceView {
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (by_number, by_node, unplaced, failing, handovers, canaries) = Default::default();
-        Self { by_number, by_node, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers, canaries }
+        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries) = Default::default();
+        Self { by_number, by_node, by_primary, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers, canaries }
     }
 }
 
@@ -102,6 +106,7 @@ impl ServiceView {
         let slot = match key {
             SlotKey::Number(number) => self.by_number.entry(number).or_default(),
             SlotKey::Node(node) => self.by_node.entry(node).or_default(),
+            SlotKey::Primary(task) => self.by_primary.entry(task).or_default(),
         };
         if let Some(old) = old {
             slot.tasks.retain(|t| t.id != old.id);
@@ -121,6 +126,7 @@ impl ServiceView {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
                 SlotKey::Node(node) => self.by_node.remove(&node),
+                SlotKey::Primary(task) => self.by_primary.remove(&task),
             };
         }
         if let SlotKey::Number(number) = key
@@ -150,7 +156,9 @@ impl ServiceView {
 
     pub(crate) fn slots_from(&self, number: u64) -> impl Iterator<Item = (SlotKey, &Slot)> {
         let numbered = self.by_number.range(number..).map(|(number, slot)| (SlotKey::Number(*number), slot));
-        numbered.chain(self.by_node.iter().map(|(node, slot)| (SlotKey::Node(*node), slot)))
+        numbered
+            .chain(self.by_node.iter().map(|(node, slot)| (SlotKey::Node(*node), slot)))
+            .chain(self.by_primary.iter().map(|(task, slot)| (SlotKey::Primary(*task), slot)))
     }
 
     /// Returns the number of occupied slots, including those of canary tasks.
@@ -183,19 +191,20 @@ impl ServiceView {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_number.is_empty() && self.by_node.is_empty()
+        self.by_number.is_empty() && self.by_node.is_empty() && self.by_primary.is_empty()
     }
 
     fn slot(&self, key: SlotKey) -> Option<&Slot> {
         match key {
             SlotKey::Number(number) => self.by_number.get(&number),
             SlotKey::Node(node) => self.by_node.get(&node),
+            SlotKey::Primary(task) => self.by_primary.get(&task),
         }
     }
 }
 
 /// Orders the tasks of a slot. `PlanningPass::create` keeps their creation times distinct.
-fn creation_order(task: &Task) -> (swarm_types::Timestamp, swarm_types::TaskId) {
+fn creation_order(task: &Task) -> (swarm_types::Timestamp, TaskId) {
     (task.created_at, task.id)
 }
 

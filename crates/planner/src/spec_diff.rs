@@ -1,14 +1,20 @@
 //! Compares a task's template with the current template of its service, to decide whether an update must replace the task.
 
-use crate::{defaults::normalized, predicates::template_needs_ingress, template::Template};
+use crate::{
+    defaults::normalized,
+    predicates::{is_desired, template_needs_ingress},
+    template::Template,
+};
 use std::sync::Arc;
 use swarm_state::{State, Task};
-use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount};
+use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, sidecar::SidecarSharing};
 
 /// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not up to date.
 #[must_use]
 pub fn is_up_to_date(state: &State, task: &Task) -> bool {
-    !task.canary && has_current_spec(state, task)
+    // The clients count these tasks against the replicas, so a sidecar counts only beside a replica.
+    let is_replica = |id| state.task(id).is_some_and(|primary| !primary.canary && is_desired(primary));
+    !task.canary && task.primary().is_none_or(is_replica) && has_current_spec(state, task)
 }
 
 pub(crate) fn has_current_spec(state: &State, task: &Task) -> bool {
@@ -58,6 +64,9 @@ impl SpecDiff {
             return Self::Different;
         }
         if old.payload_versions != new.payload_versions && Extensions::parse(&new.service_labels).0.reload_signal.is_none() {
+            return Self::Different;
+        }
+        if SidecarSharing::of(&old.service_labels) != SidecarSharing::of(&new.service_labels) {
             return Self::Different;
         }
         if old.template == new.template {

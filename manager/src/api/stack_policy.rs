@@ -7,6 +7,7 @@ use swarm_state::{Batch, Change, Guard, Key, Object, State};
 use swarm_types::{
     Actor, Labels, StackPolicyId,
     access::{StackPolicy, stack_of},
+    sidecar::is_sidecar,
 };
 use tokio::sync::Mutex;
 
@@ -47,9 +48,11 @@ pub(super) fn enforce_beside(view: &View, others: &State, changes: &mut Vec<Chan
     }
     let mut policy = stored_or_new(&view.state, stack);
     let takes_quota = check_quota(view, others, &policy, &objects)?;
+    // Admission and the quota read the sidecars of a service, so the write of one conflicts with the other writes of its stack.
+    let has_sidecar = objects.iter().filter_map(|object| object.as_service()).any(|service| is_sidecar(&service.current.spec.labels));
     if !is_admin && !only_scales && !policy.restricted {
         Arc::make_mut(&mut policy).restricted = true;
-    } else if !takes_quota || !is_stored {
+    } else if !(takes_quota || has_sidecar) || !is_stored {
         return Ok(is_stored.then_some(Guard::At(Key::StackPolicy(policy.id), policy.version)));
     }
     changes.push(Change::update(Object::StackPolicy(policy)));

@@ -174,6 +174,8 @@ pub enum ApiError {
     #[error(transparent)]
     Canary(#[from] swarm_planner::CanaryError),
     #[error(transparent)]
+    Sidecar(#[from] swarm_planner::SidecarError),
+    #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error(transparent)]
     Revision(#[from] RevisionError),
@@ -359,6 +361,7 @@ impl ApiError {
             | Self::Resolve(ResolveError::Ambiguous { .. })
             | Self::AmbiguousNetwork { .. }
             | Self::Malformed(_)
+            | Self::Sidecar(_)
             | Self::AccountWithoutStack
             | Self::Canary(_)
             | Self::Policy(_)

@@ -1,5 +1,7 @@
 //! Translates a [`ContainerConfig`] into the body of `POST /containers/create`. Performs no I/O.
 
+pub(super) mod sidecar;
+
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
 use super::image::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};

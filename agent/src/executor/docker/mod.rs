@@ -212,6 +212,10 @@ impl DockerExecutor {
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
+        if let Some(primary) = &config.primary {
+            let inspected = self.client.inspect_container(&engine, &primary.name).await?;
+            create_body::sidecar::join_primary(&mut body, config, primary, inspected, &self.resolver_dir)?;
+        }
         let mut files = self.file_mounts(config).await?;
         files.extend(service_account::socket_mount(self, config)?);
         if !files.is_empty() {

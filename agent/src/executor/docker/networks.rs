@@ -246,9 +246,11 @@ impl TaskNamespaces for DockerExecutor {
             let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop() else { return Ok(None) };
             let Some(inspected) = self.client.inspect_container(&engine, listed.id.as_str()).await? else { return Ok(None) };
             let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
-            let is_on_host = inspected.host_config.is_some_and(|config| config.network_mode.as_deref() == Some(HOST_NETWORK));
+            let mode = inspected.host_config.and_then(|config| config.network_mode).unwrap_or_default();
+            // The rules of a primary cover its sidecars, and the engine removes the links when the primary ends.
+            let has_own_namespace = mode != HOST_NETWORK && !mode.starts_with("container:");
             let path = inspected.network_settings.and_then(|settings| settings.sandbox_key).unwrap_or_default();
-            Ok((is_running && !is_on_host).then(|| path.into()))
+            Ok((is_running && has_own_namespace).then(|| path.into()))
         })
     }
 }

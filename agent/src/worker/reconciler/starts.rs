@@ -1,10 +1,12 @@
-//! Tells each actor whether it may start its container.
+//! Tells each actor whether it may start its container, and what its primary or its sidecars do.
 
 use super::{Reconciler, TaskEntry};
 use crate::worker::{
+    sidecars::{GroupRole, PrimaryState, SidecarStates},
     start_gate::StartGate,
     step::{TaskGoal, must_stay_stopped},
 };
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{TaskId, TaskState};
 
 impl Reconciler {
@@ -33,6 +35,31 @@ impl Reconciler {
             _ => entry.goal() >= TaskGoal::Stopped,
         });
         Some(StartGate::new(stopping.map(|(_, entry)| &entry.record)))
+    }
+
+    /// Must follow each change of a goal, of a record, and of the set of tasks.
+    pub(super) fn update_group_roles(&mut self) {
+        if !self.has_sidecars {
+            return;
+        }
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (primary, entry) in self.tasks.values().filter_map(|entry| Some((entry.record.primary?, entry))) {
+            groups.entry(primary).or_default().push((&entry.record, entry.goal()));
+        }
+        let state_of = |id| {
+            let Some(primary) = self.tasks.get(&id) else { return PrimaryState::removed() };
+            let assigned = self.view.tasks.get(&id).map_or(TaskGoal::Removed, |task| TaskGoal::from_desired(task.desired_state));
+            PrimaryState::new(&primary.record, primary.goal().max(assigned), primary.template.as_ref())
+        };
+        for (id, entry) in &self.tasks {
+            let role = match (entry.record.primary, groups.get(id)) {
+                (Some(primary), _) => GroupRole::Sidecar(Arc::new(state_of(primary))),
+                (None, Some(sidecars)) => GroupRole::Primary(Arc::new(SidecarStates::new(sidecars))),
+                (None, None) => GroupRole::Alone,
+            };
+            entry.directives.send_if_modified(|directive| std::mem::replace(&mut directive.role, role) != directive.role);
+        }
+        self.has_sidecars = !groups.is_empty();
     }
 
     /// Records that the container of a task no longer runs.

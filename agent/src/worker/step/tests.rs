@@ -12,6 +12,8 @@ fn record(state: TaskState) -> TaskRecord {
         container: None,
         unhealthy: false,
         stale_socket: false,
+        primary: None,
+        primary_pid: None,
         name: "web.1.id".into(),
         grace: Duration::from_secs(10),
         host_ports: vec![(PortProtocol::Tcp, 80)],

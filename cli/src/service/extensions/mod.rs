@@ -1,17 +1,22 @@
 //! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
 
+mod sidecar;
+
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::render::canary::{describe_canary, read_canary};
 use swarm_types::{Labels, Service, ServiceSpec};
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
-pub(crate) struct ExtensionFlags {}
+pub(crate) struct ExtensionFlags {
+    #[command(flatten)]
+    sidecar: sidecar::SidecarFlags,
+}
 
 impl ExtensionFlags {
     /// Runs after all other flags, for `create` and for `update`.
     pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
-        let _ = spec;
+        self.sidecar.merge(&mut spec.labels);
         Ok(())
     }
 }
@@ -19,6 +24,7 @@ impl ExtensionFlags {
 /// Returns the sections that follow those of Docker.
 pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
     let mut text = String::new();
+    text.extend(sidecar::describe(service));
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
     Ok(text)
 }

@@ -6,6 +6,7 @@ use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
+    sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
 };
 
 /// Docker's labels, ours, and those of the reverse proxies that configure themselves from labels.
@@ -41,6 +42,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
+            // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.
+            (SIDECAR_LABEL | SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL, LabelOwner::Service) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             _ => match routes.check_label(name, value) {
                 Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),

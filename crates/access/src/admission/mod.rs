@@ -10,15 +10,18 @@ mod logging;
 mod mounts;
 mod objects;
 mod service;
+mod sidecars;
 
 mod completion;
 
 pub use completion::complete_admin_limits;
 pub(crate) use completion::{default_cpus, default_memory};
+pub use sidecars::check_sidecar_group;
 
 use crate::{Denial, PrincipalName, View, grants::is_stack_name};
 use checker::{Checker, Origin, Risk, StackFile};
 use std::sync::Arc;
+use swarm_planner::is_on_node;
 use swarm_state::Task;
 use swarm_types::{
     Labels, NetworkCreate, PayloadSpec, STACK_LABEL, ServiceSpec, StackPolicyId,
@@ -145,8 +148,16 @@ pub fn check_stack(view: &View, stack: &str, objects: &StackCheck) -> Vec<Violat
 
 /// Checks that the principal gains nothing beyond its rights and the stack's grants by an exec or a copy in a visible task.
 ///
-/// The task's own template counts, because its service may have changed since.
+/// The task's own template counts, because its service may have changed since. So do the tasks whose namespaces it shares.
 pub fn check_task_access(view: &View, task: &Task) -> Result<(), Denial> {
+    let primary = task.primary().unwrap_or(task.id);
+    let neighbours = task.node_id.into_iter().flat_map(|node| view.state.tasks_of_node(node));
+    let mut group = neighbours.filter(|it| it.id != task.id && (it.id == primary || it.primary() == Some(primary) && is_on_node(it)));
+    check_template_access(view, task)?;
+    group.try_for_each(|member| check_template_access(view, member))
+}
+
+fn check_template_access(view: &View, task: &Task) -> Result<(), Denial> {
     let View { state, principal } = view;
     if principal.is_cluster_admin() {
         return Ok(());

@@ -15,6 +15,7 @@ use swarm_types::{
     Platform, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources, RestartCondition, RestartPolicy,
     Role, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
     access::{Grant, GrantKind},
+    sidecar::is_sidecar,
 };
 
 /// Half of the kernel's default for a whole host.
@@ -28,6 +29,10 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     checker.check_name(name);
     check_labels(checker, LabelOwner::Service, labels);
     check_template(checker, task_template);
+    if task_template.networks.is_empty() && !is_sidecar(labels) && !checker.policy.grants.has(GrantKind::Network, "bridge") {
+        let message = "a service without a network shares the engine's bridge with other stacks; add a network of the stack";
+        checker.report(Risk::Deployment, "Networks", message, Some(Grant::new(GrantKind::Network, "bridge")));
+    }
     networks.iter().for_each(|network| check_attachment(checker, network));
     let ServiceMode {
         replicated: None | Some(ReplicatedService { replicas: _ }),
@@ -82,10 +87,6 @@ pub(super) fn check_template(checker: &mut Checker<'_>, template: &TaskSpec) {
         checker.check_field(Field::RESTART_DELAY, *condition == RestartCondition::None || delay.is_none_or(|delay| delay >= SECOND));
     }
     placement.iter().for_each(|placement| check_placement(checker, placement));
-    if networks.is_empty() && !checker.policy.grants.has(GrantKind::Network, "bridge") {
-        let message = "a service without a network shares the engine's bridge with other stacks; add a network of the stack";
-        checker.report(Risk::Deployment, "Networks", message, Some(Grant::new(GrantKind::Network, "bridge")));
-    }
     networks.iter().for_each(|network| check_attachment(checker, network));
     log_driver.iter().for_each(|driver| check_log_driver(checker, driver));
 }

@@ -10,6 +10,7 @@ mod mounts;
 mod networks;
 mod payloads;
 mod service;
+mod sidecar;
 pub(crate) mod unsupported;
 
 pub use build::{Build, Dockerfile, ServiceBuild};

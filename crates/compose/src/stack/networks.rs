@@ -26,7 +26,7 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
 /// Returns the service's attachments, sorted by network name.
 pub(super) fn for_service(context: &StackContext<'_>, key: &str, service: &Node<'_>) -> Result<Vec<NetworkAttachmentConfig>> {
     let used = network_settings(service)?;
-    if used.is_empty() {
+    if used.is_empty() && super::sidecar::primary_key(service).is_none() {
         let target =
             context.object("networks", DEFAULT).map_or_else(|| Ok(context.scoped_name(DEFAULT)), |node| context.name_of(DEFAULT, node))?;
         return Ok(vec![attachment(target, Vec::new(), key, BTreeMap::new())]);
@@ -60,7 +60,7 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<NetworkCreate
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
         let used = network_settings(service)?;
-        if used.is_empty() {
+        if used.is_empty() && super::sidecar::primary_key(service).is_none() {
             names.insert(DEFAULT.to_owned());
         }
         names.extend(used.into_keys());

@@ -16,6 +16,7 @@ pub(super) fn spec(context: &StackContext<'_>, key: &str, node: &Node<'_>, is_mi
     let name = context.scoped_name(key);
     check_service_name(&name).map_err(|error| ComposeError::service(key, error.to_string()))?;
     let mut labels = deploy.as_ref().and_then(|deploy| deploy.get("labels")).map(|labels| labels.labels()).transpose()?.unwrap_or_default();
+    labels.extend(super::sidecar::labels(context, node)?);
     labels.insert(IMAGE_LABEL.to_owned(), image);
     let policy = |key: &str| deploy.as_ref().and_then(|deploy| deploy.get(key)).map(|node| deploy::policy(&node)).transpose();
     let default_restart = is_migration.then(|| RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });

@@ -153,11 +153,12 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
 pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = BTreeSet::from_iter(ignored_object_keys(context)?);
     for service in context.section("services").values() {
-        ignored.extend(IGNORED.iter().filter(|key| service.get(key).is_some()).map(|key| (*key).to_owned()));
+        ignored.extend(IGNORED.iter().filter(|key| has_unconverted(service, key)).map(|key| (*key).to_owned()));
         ignored.extend(super::networks::ignored_keys(service)?);
         ignored.extend(super::deploy::ignored_keys(service)?);
         ignored.extend(super::mounts::ignored_keys(service)?);
         ignored.extend(super::service::ignored_keys(service)?);
+        ignored.extend(super::sidecar::ignored_keys(service));
     }
     let mut warnings = context.project.warnings.clone();
     if !ignored.is_empty() {
@@ -174,9 +175,13 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
+fn has_unconverted(service: &Node<'_>, key: &str) -> bool {
+    service.get(key).is_some() && !super::sidecar::converts(service, key)
+}
+
 /// Returns `KEY: TEXT` for each key of the table that a service has.
 fn explain(context: &StackContext<'_>, table: &[(&str, &str)]) -> Vec<String> {
-    let is_used = |key: &str| context.section("services").values().any(|service| service.get(key).is_some());
+    let is_used = |key: &str| context.section("services").values().any(|service| has_unconverted(service, key));
     table.iter().filter(|(key, _)| is_used(key)).map(|(key, text)| format!("{key}: {text}")).collect::<BTreeSet<_>>().into_iter().collect()
 }
 

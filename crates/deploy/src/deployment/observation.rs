@@ -38,6 +38,8 @@ pub(super) struct Observation<'a> {
     pub(super) desired: u64,
     /// The slots whose task runs and is healthy, or has completed for good or for this period.
     pub(super) ready: u64,
+    /// The ready slots without a running task. They need no sidecar.
+    completed: u64,
     /// The slots whose container has started.
     pub(super) started: u64,
     /// The desired tasks of the slots that are not ready.
@@ -56,7 +58,9 @@ pub(super) struct Observation<'a> {
 impl<'a> Observation<'a> {
     /// Ignores the failures up to `since`.
     pub(super) fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
-        let mode = &service.current.spec.mode;
+        let primary = state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
+        let counted = primary.as_ref().map_or(service, |primary| primary.service);
+        let mode = &counted.current.spec.mode;
         let is_global = mode.global.is_some() || mode.global_job.is_some();
         let mut slots = Slots::new();
         for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove && is_up_to_date(state, task)) {
@@ -64,12 +68,13 @@ impl<'a> Observation<'a> {
         }
         let desired = match &mode.replicated_job {
             Some(job) => job_size(job).1,
-            None if is_global => retain_eligible_nodes(state, service, &mut slots),
-            None => replicas(service),
+            None if is_global => retain_eligible_nodes(state, counted, &mut slots),
+            None => replicas(counted),
         };
         let mut observation = Self {
             service,
-            desired,
+            desired: desired.saturating_sub(primary.map_or(0, |primary| primary.completed)),
+            completed: 0,
             ready: 0,
             started: 0,
             unready: Vec::new(),
@@ -101,6 +106,7 @@ impl<'a> Observation<'a> {
         if runs(task) || is_complete(task) {
             let ready_at = task.running_since.filter(|_| runs(task)).unwrap_or(task.updated_at);
             self.ready += 1;
+            self.completed += u64::from(!runs(task));
             self.started += 1;
             if runs(task) {
                 self.running_since = self.running_since.max(ready_at);

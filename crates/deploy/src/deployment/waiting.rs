@@ -36,7 +36,7 @@ impl<'a> DeploymentView<'a> {
             |step: &'a DeploymentStep| Some((&*step.name, Observation::of(state, state.service(step.baseline?.id)?, step.started_at)));
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
         Self {
-            graph: DependencyGraph::new(ordered.map(|service| (&*service.spec.name, &service.depends_on[..]))),
+            graph: DependencyGraph::new(ordered.map(|service| (&*service.spec, &service.depends_on[..]))),
             observations: deployment.steps.iter().filter(|step| has_begun(step)).filter_map(observe).collect(),
             phases: deployment.steps.iter().map(|step| (&*step.name, step.phase)).collect(),
             running_migrations: if deployment.is_rollback { Vec::new() } else { find_running_migrations(state, stack) },

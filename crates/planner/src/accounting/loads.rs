@@ -5,7 +5,7 @@
 use super::resources::GenericUsage;
 use crate::{
     predicates::is_on_node,
-    template::{HostPort, Templates},
+    template::{HostPort, Template, Templates},
 };
 use std::{
     collections::{BTreeSet, HashMap},
@@ -178,12 +178,17 @@ impl Loads {
         self.set_unsorted(node);
     }
 
-    /// Runs `query` on the loads as they would be without `task`.
-    pub(crate) fn without<T>(&mut self, task: &Task, templates: &Templates, query: impl FnOnce(&Self) -> T) -> T {
+    /// Runs `query` on the loads as they would be without `tasks`.
+    pub(crate) fn without<'t, T>(
+        &mut self,
+        tasks: impl Iterator<Item = &'t Task> + Clone,
+        templates: &Templates,
+        query: impl FnOnce(&Self) -> T,
+    ) -> T {
         let changed = self.changed;
-        self.replace(Some(task), None, templates);
+        tasks.clone().for_each(|task| self.replace(Some(task), None, templates));
         let result = query(self);
-        self.replace(None, Some(task), templates);
+        tasks.for_each(|task| self.replace(None, Some(task), templates));
         self.changed = changed;
         result
     }
@@ -237,6 +242,18 @@ impl Loads {
 }
 
 impl NodeLoad {
+    /// Returns the reservations with one more task.
+    pub(crate) fn with_reservation(&self, template: &Template, claimed: &[GenericResource]) -> Self {
+        let mut generic = self.generic.clone();
+        generic.account(claimed, 1);
+        Self {
+            nano_cpus: self.nano_cpus + template.nano_cpus,
+            memory_bytes: self.memory_bytes + template.memory_bytes,
+            generic,
+            ..Self::default()
+        }
+    }
+
     fn is_empty(&self) -> bool {
         self.node.is_none()
             && self.staying == 0

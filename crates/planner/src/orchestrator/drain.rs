@@ -15,7 +15,7 @@ use crate::{
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Predecessor, Service, Task};
+use swarm_state::{Predecessor, Service, State, Task};
 use swarm_types::{Mount, MountType, TaskState, Timestamp};
 
 /// Returns the slots with tasks on drained nodes. They are reconciled together, because each finished move allows the next one.
@@ -63,7 +63,7 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
     if service.rollout.is_some() && pass.is_outdated(task) {
         return; // The running update replaces the task, or ends first.
     }
-    let UpdateSettings { parallelism, start_first, .. } = drain_settings(&service);
+    let UpdateSettings { parallelism, start_first, .. } = drain_settings(pass.planning.state, &service);
     if moving_slot_count(pass) >= parallelism {
         return; // The end of another move triggers the next attempt.
     }
@@ -80,9 +80,9 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
     });
 }
 
-fn drain_settings(service: &Service) -> UpdateSettings {
+fn drain_settings(state: &State, service: &Service) -> UpdateSettings {
     let settings = UpdateSettings::of(service);
-    if service.current.spec.update_config.is_some() || has_single_writer_storage(service) {
+    if service.current.spec.update_config.is_some() || has_single_writer_storage(state, service) {
         return settings;
     }
     UpdateSettings { parallelism: usize::MAX, start_first: true, ..settings }
@@ -90,10 +90,10 @@ fn drain_settings(service: &Service) -> UpdateSettings {
 
 /// Whether a slot has a writable mount that it shares with no other slot. The mount may be a network file system, on which two tasks of a
 /// database would corrupt the data.
-fn has_single_writer_storage(service: &Service) -> bool {
+fn has_single_writer_storage(state: &State, service: &Service) -> bool {
     let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
-    let mounts =
-        service.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);
+    let specs = service.active_specs().chain(state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current));
+    let mounts = specs.flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);
     mounts.filter(is_storage).any(|mount| {
         let driver = mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
         let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&mount.source]);

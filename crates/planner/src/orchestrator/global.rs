@@ -1,4 +1,4 @@
-//! Reconciles global services: one task on every eligible node.
+//! Reconciles global services: one task on every eligible node. For a sidecar, each task of its primary takes the place of a node.
 
 use super::{
     handover::{cancel_abandoned_handover, start_ready_tasks},
@@ -6,10 +6,11 @@ use super::{
     service_pass::ServicePass,
 };
 use crate::{
-    predicates::{is_desired, is_ready, may_run_tasks},
+    predicates::{is_desired, is_live, is_on_node, is_ready, may_run_tasks},
     slots::{Occupancy, SlotKey},
 };
 use swarm_state::Node;
+use swarm_types::TaskState;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeEligibility {
@@ -25,6 +26,13 @@ pub(crate) enum NodeEligibility {
 }
 
 pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligibility {
+    if let Some(primary) = pass.primary(key).filter(|primary| primary.desired_state < TaskState::Remove) {
+        return match (is_live(&primary), is_on_node(&primary)) {
+            (false, _) => NodeEligibility::Unsuitable,
+            (true, false) => NodeEligibility::NotReady,
+            (true, true) => NodeEligibility::Eligible,
+        };
+    }
     let SlotKey::Node(id) = key else { return NodeEligibility::Deleted };
     let node: Option<&Node> = pass.planning.node(Some(id)).map(|n| &**n);
     match node {
@@ -61,5 +69,7 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
     }
     cancel_abandoned_handover(pass, key);
-    start_ready_tasks(pass, key);
+    if pass.primary(key).is_none_or(|primary| primary.desired_state > TaskState::Ready) {
+        start_ready_tasks(pass, key);
+    }
 }

@@ -14,6 +14,7 @@ use crate::{
     defaults::PROGRESS_DEADLINE,
     predicates::{awaits_handover, ended_by_itself, is_desired, is_draining, is_live, is_unschedulable, task_to_replace},
     scheduler::filters::PlacementRequest,
+    sidecars::sidecar_tasks,
     slots::SlotKey,
 };
 use std::sync::Arc;
@@ -117,7 +118,8 @@ fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> 
     };
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let templates = pass.planning.templates;
-    pass.planning.loads.without(old, templates, |loads| request.check(node, loads).is_ok())
+    let sidecars = sidecar_tasks(pass.planning, old);
+    pass.planning.loads.without(sidecars.iter().map(|task| &**task).chain([old]), templates, |loads| request.check(node, loads).is_ok())
 }
 
 /// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the slots that the parallelism allows to be

@@ -45,9 +45,9 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
             return Progress::Partial;
         }
         reload::reload_slot(&mut pass, *key);
-        if is_global { global::reconcile_slot(&mut pass, *key) } else { replicated::reconcile_slot(&mut pass, *key) }
+        if pass.is_global { global::reconcile_slot(&mut pass, *key) } else { replicated::reconcile_slot(&mut pass, *key) }
     }
-    let scaled = if is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
+    let scaled = if pass.is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
     let updated = updater::advance_update(&mut pass, &keys);
     if pass.service().canary.is_none() {
         // The update may have ended in this pass.

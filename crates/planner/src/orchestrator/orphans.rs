@@ -72,7 +72,7 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 fn should_reject(pass: &ServicePass<'_, '_>, task: &Task, node: Option<&Node>) -> bool {
     let Some(node) = node.filter(|n| is_ready(n) && is_desired(task)) else { return false };
     let is_unfit = || violates_own_placement(task, node, pass.planning.templates) && !pass.template_for(task).fits(node);
-    pass.planning.evicted.contains(&task.id) || !pass.is_global && is_unfit()
+    pass.planning.evicted.contains(&task.id) || (!pass.is_global || pass.is_sidecar) && is_unfit()
 }
 
 /// Returns the tasks that must leave an overcommitted node. The oldest tasks stay.

@@ -7,7 +7,9 @@ use swarm_types::TaskState;
 /// Deletes the slot's oldest ended tasks beyond the limit, which includes the running task. The newest task always stays, because it
 /// carries the restart history.
 pub(crate) fn reap(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Progress {
-    let limit = pass.history_limit;
+    // Otherwise the history of a sidecar would grow to the square of the limit.
+    let is_beside_history = pass.primary(key).is_some_and(|primary| !is_desired(&primary));
+    let limit = if is_beside_history { pass.history_limit.min(1) } else { pass.history_limit };
     let tasks = pass.tasks(key);
     let Some((_, older)) = tasks.split_last().filter(|_| limit >= 0) else { return Progress::Complete };
     let mut surplus = tasks.len().saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));

@@ -4,6 +4,7 @@ use super::service_pass::ServicePass;
 use crate::{
     defaults::FAILURE_WINDOW,
     predicates::{ended_by_itself, is_desired, is_draining, is_live, is_on_node, task_to_replace},
+    sidecars::sidecar_tasks,
     slots::SlotKey,
     template::RestartRules,
 };
@@ -114,7 +115,9 @@ pub(crate) fn stopping_predecessor(pass: &ServicePass<'_, '_>, key: SlotKey) -> 
 
 /// Returns how long a successor waits for the task to stop.
 fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
-    let grace = pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
+    let grace_of = |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
+    // The sidecars stop after the task.
+    let grace = grace_of(task).saturating_add(sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default());
     // The open requests of a routed task get one more period, before the stop signal.
     let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
     PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))

@@ -7,6 +7,7 @@ use crate::{
     plan::CHANGES_PER_PASS_MAX,
     planning_pass::PlanningPass,
     predicates::is_desired,
+    sidecars::{attach, is_sidecar_service, primary_task, sidecars_of},
     slots::{Occupancy, ServiceView, SlotKey},
     spec_diff::SpecDiff,
     template::Template,
@@ -24,7 +25,10 @@ use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskS
 pub(crate) struct ServicePass<'w, 'a> {
     pub(crate) planning: &'w mut PlanningPass<'a>,
     pub(crate) id: ServiceId,
+    /// Also true for a sidecar, because its slots determine their nodes too.
     pub(crate) is_global: bool,
+    pub(crate) is_sidecar: bool,
+    pub(crate) sidecar_count: usize,
     pub(crate) is_job: bool,
     /// The stored slots.
     pub(crate) view: Option<&'a ServiceView>,
@@ -49,10 +53,13 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let attempts = template.as_ref().map_or(0, |t| t.restart.max_attempts);
         let history_limit = history_limit(planning.state, attempts);
         let is_job = service.as_ref().is_some_and(|s| s.job.is_some());
+        let is_sidecar = is_sidecar_service(planning.state, id);
         Self {
+            sidecar_count: sidecars_of(planning.state, id).count(),
             planning,
             id,
-            is_global,
+            is_global: is_global || is_sidecar,
+            is_sidecar,
             is_job,
             view,
             service,
@@ -68,7 +75,11 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let mut keys = dirty.slots.clone();
         if dirty.all {
             keys.extend(self.view.into_iter().flat_map(|view| view.slots().map(|(key, _)| key)));
-            if self.is_global {
+            if self.is_sidecar {
+                let state = self.planning.state;
+                let primaries = state.primary_of(&self.service().current.spec).into_iter().flat_map(|it| state.tasks_of_service(it.id));
+                keys.extend(primaries.map(|task| SlotKey::Primary(task.id)));
+            } else if self.is_global {
                 keys.extend(self.planning.state.nodes().map(|n| SlotKey::Node(n.api.id)));
             }
         }
@@ -102,6 +113,12 @@ impl<'w, 'a> ServicePass<'w, 'a> {
     /// Returns the template that a successor of the task gets.
     pub(crate) fn template_for(&self, task: &Task) -> &'a Template {
         self.planning.template(self.service().spec_for(task).template).expect("the state holds the templates of every service")
+    }
+
+    /// Returns the task that a slot of a sidecar belongs to.
+    pub(crate) fn primary(&self, key: SlotKey) -> Option<Arc<Task>> {
+        let SlotKey::Primary(id) = key else { return None };
+        primary_task(self.planning, self.service.as_ref()?, id)
     }
 
     pub(crate) fn is_canary(&self, key: SlotKey) -> bool {
@@ -186,6 +203,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         let (slot, node_id) = match key {
             SlotKey::Number(slot) => (slot, None),
             SlotKey::Node(node) => (0, Some(node)),
+            SlotKey::Primary(_) => (0, None),
         };
         let now = self.planning.now;
         let mut task = Task {
@@ -199,6 +217,10 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             ..Task::new(TaskId::from_random(self.planning.ids.random()), self.service().current.template, now)
         };
         finish(&mut task);
+        if let Some(primary) = self.primary(key) {
+            attach(&mut task, &primary);
+        }
+        self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
         if let Some(rollout) = self.service().rollout.as_ref().filter(|_| task.by_update) {
             // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.

@@ -11,7 +11,7 @@ use swarm_types::TaskState;
 /// Whether the slot has one current, correctly placed task and a history within its limit. A false negative only costs time. A false
 /// positive would lose a decision.
 pub(crate) fn is_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> bool {
-    let steady = has_steady_tasks(pass, key);
+    let steady = !pass.is_sidecar && pass.sidecar_count == 0 && has_steady_tasks(pass, key);
     if cfg!(debug_assertions) && steady {
         assert_steady(pass, key);
     }

@@ -31,7 +31,8 @@ fn is_created_by_update(task: &Task, service: &Service, rollout: &Rollout) -> bo
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
-    if pass.service().rollout.is_none() {
+    // A sidecar that ends with its primary is no failure of its update.
+    if pass.service().rollout.is_none() || pass.is_sidecar && is_excluded(pass, key) {
         return;
     }
     for task in pass.tasks(key).iter() {

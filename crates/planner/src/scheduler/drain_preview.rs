@@ -9,7 +9,10 @@ use crate::{
     predicates::{is_draining, is_live},
     template::Templates,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{State, Task};
 use swarm_types::{Availability, NodeId, RestartCondition};
 
@@ -37,7 +40,10 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
     state.tasks().filter(|task| task.node_id != Some(drained)).for_each(|task| loads.replace(None, Some(task), &templates));
     let mut tasks: Vec<_> = state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
     tasks.sort_by_key(|task| (task.service_id, task.slot, task.id));
-    tasks.into_iter().filter_map(|task| Some((&**task, place_successor(state, task, &templates, &mut loads)?))).collect()
+    let primaries = tasks.iter().filter(|task| task.primary.is_none());
+    let outcomes: BTreeMap<_, _> =
+        primaries.filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?))).collect();
+    tasks.into_iter().filter_map(|task| Some((&**task, outcomes.get(&task.primary().unwrap_or(task.id))?.clone()))).collect()
 }
 
 fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mut Loads) -> Option<DrainOutcome> {
@@ -54,5 +60,6 @@ fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mu
     };
     let successor = Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
     loads.replace(None, Some(&successor), templates);
+    request.sidecars.add_loads(&successor, loads, templates);
     Some(DrainOutcome::Moves(node))
 }

@@ -1,9 +1,10 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
+use super::sidecars::SidecarTemplates;
 use crate::accounting::loads::{Loads, NodeLoad};
 use crate::{predicates::is_ready, template::Template};
 use swarm_state::{Node, State};
-use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId};
+use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, sidecar::is_sidecar};
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +27,7 @@ const NO_NODE: &str = "no suitable node";
 #[derive(Debug, Clone)]
 pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: ServiceId,
+    pub(crate) sidecars: SidecarTemplates<'a>,
     pub(crate) template: &'a Template,
     pub(crate) default_log_driver: Option<&'a str>,
     /// The drivers of the node-local networks.
@@ -37,7 +39,13 @@ impl<'a> PlacementRequest<'a> {
         let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
         let networks = template.spec.template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
         let network_drivers = networks.filter(|n| n.spec.is_node_local()).map(|n| n.spec.driver_configuration.name.as_str()).collect();
-        Self { service, template, network_drivers, default_log_driver: driver.filter(|name| !name.is_empty()) }
+        Self {
+            service,
+            sidecars: SidecarTemplates::of(state, service),
+            template,
+            network_drivers,
+            default_log_driver: driver.filter(|name| !name.is_empty()),
+        }
     }
 
     /// Checks that the node fits one more task. Returns the task's generic resources, or the filter that fails.
@@ -45,7 +53,8 @@ impl<'a> PlacementRequest<'a> {
         let Some((load, node)) = loads.node(id).and_then(|load| Some((load, load.node.as_deref()?))) else {
             return Err(Filter::Ready);
         };
-        if !is_ready(node) {
+        // A sidecar follows its primary, also on a node that takes no other task.
+        if !is_ready(node) && !is_sidecar(&self.template.spec.service_labels) {
             return Err(Filter::Ready);
         }
         let generic = self.claim(load, node).ok_or(Filter::Resource)?;
@@ -58,6 +67,7 @@ impl<'a> PlacementRequest<'a> {
         if !runs_on(&self.template.platforms, &node.api.description.platform) {
             return Err(Filter::Platform);
         }
+        self.sidecars.check(node, loads, || load.with_reservation(self.template, &generic))?;
         if self.template.host_ports.iter().any(|port| load.ports.contains_key(port)) {
             return Err(Filter::HostPort);
         }
@@ -68,7 +78,7 @@ impl<'a> PlacementRequest<'a> {
         Ok(generic)
     }
 
-    fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
+    pub(super) fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
         let required = self.template;
         let total = &node.api.description.resources;
         let cpus = required.nano_cpus <= 0 || total.nano_cpus - load.nano_cpus >= required.nano_cpus;

@@ -7,6 +7,7 @@ pub(crate) mod drain_preview;
 pub(crate) mod filters;
 pub(crate) mod placement_preview;
 mod rank;
+mod sidecars;
 mod spread;
 pub(crate) mod standalone;
 pub(crate) mod swaps;
@@ -18,6 +19,7 @@ use crate::{
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
     predicates::is_on_node,
+    sidecars::is_sidecar_service,
     slots::SlotKey,
     template::Template,
 };
@@ -49,8 +51,9 @@ pub(crate) fn schedule(
 ) -> (Vec<PlacementFailure>, Progress) {
     let mut placement_failures = Vec::new();
     let mut progress = Progress::Complete;
-    let services: BTreeSet<ServiceId> = marked.iter().chain(waiting).copied().collect();
-    for service in services {
+    // A sidecar has no choice of nodes, so it gets the resources that its predecessor has freed.
+    let services: BTreeSet<_> = marked.iter().chain(waiting).map(|id| (!is_sidecar_service(pass.state, *id), *id)).collect();
+    for (_, service) in services {
         if !marked.contains(&service) && !pass.loads.is_changed() {
             continue;
         }
@@ -196,6 +199,7 @@ fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: T
         task.generic_resources = generic.into();
         task.status = TaskStatus { state: TaskState::Assigned, timestamp: now, message: message.to_owned(), ..TaskStatus::default() };
     });
+    sidecars::place_sidecars(pass, service, key, task);
 }
 
 fn keep_pending(

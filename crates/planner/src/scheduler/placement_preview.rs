@@ -10,11 +10,11 @@ use crate::{
     predicates::is_live,
     service_status::{job_size, replicas},
     spec_diff::is_up_to_date,
-    template::Templates,
+    template::{Template, Templates},
 };
-use std::collections::BTreeSet;
-use swarm_state::{Service, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{Node, Service, State, Task};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState, sidecar::is_sidecar};
 
 /// Bounds the time of a preview. Further tasks count as fitting.
 const PLACEMENTS_MAX: usize = 20_000;
@@ -32,7 +32,10 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> Vec<Placement
     let services: Vec<_> =
         services.iter().filter_map(|id| state.service(*id)).map(|service| (service, kept_tasks(state, service))).collect();
     let others = state.tasks().filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id))).map(|task| &**task);
-    for task in others.chain(services.iter().flat_map(|(_, kept)| kept).copied()) {
+    let kept = || services.iter().flat_map(|(_, kept)| kept).copied();
+    let kept_ids: BTreeSet<_> = kept().map(|task| task.id).collect();
+    let stays = |task: &Task| kept_ids.contains(&task.id) || task.service_id.is_none_or(|id| !changed.contains(&id));
+    for task in others.chain(kept()).filter(|task| task.primary().and_then(|id| state.task(id)).is_none_or(|primary| stays(primary))) {
         preview.loads.replace(None, Some(task), &preview.templates);
     }
     services.iter().filter_map(|(service, kept)| preview.place_service(state, service, kept)).collect()
@@ -43,11 +46,12 @@ fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
     tasks.map(|task| &**task).take(concurrent_tasks(service).unwrap_or(usize::MAX)).collect()
 }
 
-/// Returns `None` for a global service or job.
+/// Returns `None` for a global service or job, and for a sidecar.
 fn concurrent_tasks(service: &Service) -> Option<usize> {
     let mode = &service.current.spec.mode;
     let count = match mode.replicated_job.as_ref().map(job_size) {
         Some((concurrent, total)) => concurrent.min(total),
+        None if is_sidecar(&service.current.spec.labels) => return None,
         None => mode.replicated.as_ref().map(|_| replicas(service))?,
     };
     Some(usize::try_from(count).unwrap_or(usize::MAX))
@@ -72,6 +76,7 @@ impl PlacementPreview {
             task.node_id = Some(node);
             task.generic_resources = generic.into();
             loads.replace(None, Some(&task), templates);
+            request.sidecars.add_loads(&task, loads, templates);
             Some(())
         };
         let mut failures = FilterFailures::default();
@@ -87,8 +92,7 @@ impl PlacementPreview {
                 unplaced -= 1;
             }
         } else {
-            let served: BTreeSet<_> = kept.iter().filter_map(|task| task.node_id).collect();
-            for node in state.nodes().filter(|node| !served.contains(&node.id()) && request.template.fits(node)) {
+            for node in unserved_nodes(state, service, request.template, kept) {
                 match request.check(node.id(), loads) {
                     Ok(generic) => assign(loads, (node.id(), generic))?,
                     Err(Filter::Ready) => {}
@@ -101,4 +105,15 @@ impl PlacementPreview {
         }
         (unplaced > 0).then(|| PlacementFailure { service: service.id, tasks: unplaced, reason: failures.explain() })
     }
+}
+
+/// Returns the node of each missing task of a global service or a sidecar. The new tasks of a primary include their sidecars.
+fn unserved_nodes<'a>(state: &'a State, service: &Service, template: &Template, kept: &[&Task]) -> Vec<&'a Arc<Node>> {
+    if is_sidecar(&service.current.spec.labels) {
+        let served: BTreeSet<_> = kept.iter().filter_map(|task| task.primary()).collect();
+        let primaries = state.primary_of(&service.current.spec).into_iter().flat_map(|primary| kept_tasks(state, primary));
+        return primaries.filter(|task| !served.contains(&task.id)).filter_map(|task| state.node(task.node_id?)).collect();
+    }
+    let served: BTreeSet<_> = kept.iter().filter_map(|task| task.node_id).collect();
+    state.nodes().filter(|node| !served.contains(&node.id()) && template.fits(node)).collect()
 }

@@ -72,8 +72,11 @@ fn fit_together(state: &State, node: NodeId, mut replacements: Vec<Replacement<'
     for task in state.tasks_of_node(node) {
         loads.replace(None, Some(task), templates);
     }
+    let group = |id: TaskId| state.tasks_of_node(node).filter(move |task| task.id == id || task.primary() == Some(id));
+    let replaced: BTreeSet<_> = replacements.iter().map(|replacement| replacement.old.id).collect();
+    replacements.retain(|replacement| replacement.old.primary().is_none_or(|primary| !replaced.contains(&primary)));
     for replacement in &replacements {
-        loads.replace(Some(replacement.old), None, templates);
+        group(replacement.old.id).for_each(|task| loads.replace(Some(task), None, templates));
     }
     loop {
         let (fit, stay): (Vec<_>, Vec<_>) =
@@ -83,7 +86,7 @@ fn fit_together(state: &State, node: NodeId, mut replacements: Vec<Replacement<'
             break;
         }
         for replacement in stay {
-            loads.replace(None, Some(replacement.old), templates);
+            group(replacement.old.id).for_each(|task| loads.replace(None, Some(task), templates));
         }
     }
     for replacement in &replacements {
@@ -91,6 +94,7 @@ fn fit_together(state: &State, node: NodeId, mut replacements: Vec<Replacement<'
         let mut placed = Task { node_id: Some(node), generic_resources: generic_resources.into(), ..(**replacement.new).clone() };
         placed.status.state = TaskState::Assigned;
         loads.replace(None, Some(&placed), templates);
+        replacement.request.sidecars.add_loads(&placed, &mut loads, templates);
     }
     replacements.into_iter().map(|replacement| replacement.new.id).collect()
 }

@@ -1,5 +1,7 @@
 //! Checks properties under random events: no node is overcommitted, incremental plans equal full plans, and a healed cluster converges.
 
+mod sidecars;
+
 use crate::world::{GIB, World, constrain, host_port, label, restart};
 use proptest::{prelude::*, test_runner::RngSeed};
 use std::{
@@ -250,7 +252,7 @@ impl Chaos {
         }
         let mut slots: BTreeMap<_, usize> = BTreeMap::new();
         for task in self.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running) {
-            let desired = slots.entry((task.service_id, task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
+            let desired = slots.entry((task.service_id, task.primary(), task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
             *desired += 1;
             assert!(*desired <= 2, "a slot holds an old task and a new one at most");
         }
@@ -271,7 +273,7 @@ impl Chaos {
         for name in self.service_names() {
             // A paused update needs a new one, and an unschedulable spec cannot converge.
             self.world.update(&name, |spec| {
-                spec.labels.clear();
+                spec.labels.retain(|name, _| name == sidecar::SIDECAR_LABEL);
                 spec.task_template.force_update += 1;
                 spec.endpoint_spec = None;
                 spec.task_template.placement.get_or_insert_default().max_replicas = 0;

@@ -5,17 +5,19 @@ use crate::api::{
     ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, stack_policy::restriction_warning, status::ApiResult,
 };
 use std::sync::Arc;
-use swarm_access::{Admission, PrincipalName, View, complete_admin_limits, scaled_spec};
+use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
 use swarm_planner::{
     CanaryError, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with, rollback_service, set_registry_auth,
     update_service_with,
 };
+use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
     ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
     access::{Right, stack_of},
     canary::CanaryPolicy,
     deploy::PayloadVersions,
+    sidecar::{is_sidecar, primary_name},
     validate::{ImageReference, PortHolder, check_ports_free},
 };
 use tokio::sync::Mutex;
@@ -231,6 +233,9 @@ impl UpdateService {
     fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
         match &self.spec {
             _ if self.uses_previous_auth && service.previous.is_none() => Err(ApiError::NoPreviousAuth),
+            Some(spec) if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) => {
+                Err(SidecarError::PrimaryChange.into())
+            }
             Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => Err(ApiError::ModeChange),
             Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
             _ => check_version(service, Some(self.version)),
@@ -289,6 +294,8 @@ fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec
 /// A deployment checks the routes of all its services together, because a route may move between them.
 fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, step: Option<&StackStep>) -> ApiResult<()> {
     api_port::check_service(&view.state, spec)?;
+    check_sidecar_pairs(&view.state, spec)?;
+    check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
     if step.is_some() { Ok(()) } else { proxy::check_service(view, spec, existing) }
 }
 
@@ -357,6 +364,7 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
 fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
     let has_same_ports = existing.is_some_and(|service| service.current.spec.endpoint_spec == spec.endpoint_spec);
     let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
+    guards.extend(is_sidecar(&spec.labels).then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))));
     guards.extend(required_networks(state, spec)?.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)));
     guards.extend(payload::check_references_exist(state, spec.task_template.container_spec.as_ref())?);
     Ok(guards)
@@ -412,7 +420,9 @@ pub(in crate::api) fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
 }
 
 fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
-    has_fixed_ports(spec) || swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
+    has_fixed_ports(spec)
+        || is_sidecar(&spec.labels)
+        || swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
 }
 
 fn has_fixed_ports(spec: &ServiceSpec) -> bool {

@@ -3,7 +3,7 @@
 use super::templates;
 use crate::api::{ApiError, unsupported};
 use std::path::Path;
-use swarm_planner::parse_constraints;
+use swarm_planner::{check_sidecar_spec, complete_sidecar, parse_constraints};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
 use swarm_types::{
     ContainerSpec, EndpointMode, ReplicatedService, ServiceSpec,
@@ -46,6 +46,7 @@ pub(in crate::api) fn complete(mut spec: ServiceSpec) -> ServiceSpec {
     if let Some(placement) = &mut template.placement {
         placement.preferences.retain(|preference| preference.spread.is_some());
     }
+    complete_sidecar(&mut spec);
     spec
 }
 
@@ -56,6 +57,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_service_name(&spec.name)?;
     check_template(spec)?;
     check_mode(spec)?;
+    check_sidecar_spec(spec)?;
     spec.update_config.as_ref().map_or(Ok(()), check_update)?;
     spec.rollback_config.as_ref().map_or(Ok(()), check_update)?;
     spec.endpoint_spec.as_ref().map_or(Ok(()), check_endpoint)?;

@@ -19,7 +19,8 @@ use serde::Serialize;
 use swarm_access::View;
 use swarm_engine_api::Filters;
 use swarm_planner::{canary_status, insert_defaults, promote_canary, remove_service, service_status};
-use swarm_types::{RegistryAuth, Service, ServiceId};
+use swarm_state::State;
+use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
@@ -34,7 +35,7 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
         filters.matches_prefix("id", service.id.as_str())
             && filters.matches_prefix("name", &spec.name)
             && filters.matches_labels("label", &spec.labels)
-            && filters.matches_exactly("mode", mode_name(&spec.mode))
+            && filters.matches_exactly("mode", mode_name(&state.effective_mode(service)))
             && filters.matches_exactly("runtime", "container")
     };
     let with_status = |service: &swarm_state::Service| Service {
@@ -56,7 +57,9 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 }
 
 fn to_api(view: &View, service: &swarm_state::Service) -> Service {
+    let mode = view.state.effective_mode(service);
     let mut service = service.to_api();
+    service.spec.mode = mode;
     service.previous_spec.iter_mut().chain([&mut service.spec]).for_each(|spec| view.redact(&mut spec.task_template));
     service.update_status.iter_mut().for_each(|update| view.redact_error(&mut update.message));
     service
@@ -121,9 +124,21 @@ fn warnings(context: &Context, request: &ApiRequest, id: ServiceId, of_admission
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
     warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
+    warnings.extend(state.service(id).and_then(|service| count_warning(&state, service, request)));
     // The client may have lost its rights since the write.
     if let Ok(view) = request.authorize(state) {
         warnings.extend(view.state.service(id).iter().flat_map(|service| route_warnings(&view, service)));
     }
     warnings
+}
+
+/// Explains the count of a sidecar. Another count in the request is no error, because a client may send back an earlier one of the primary.
+fn count_warning(state: &State, service: &swarm_state::Service, request: &ApiRequest) -> Option<String> {
+    let primary = primary_name(&service.current.spec.labels)?;
+    if state.primary_of(&service.current.spec).is_none() {
+        return Some(format!("the sidecar has no task until a service named {primary} exists"));
+    }
+    let sent = request.json::<ServiceSpec>().ok()?.mode;
+    (sent.replicated.as_ref()?.replicas.is_some() && sent != state.effective_mode(service))
+        .then(|| format!("the number of replicas has no effect: a sidecar has one task for each task of {primary}"))
 }

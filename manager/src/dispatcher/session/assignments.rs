@@ -195,6 +195,11 @@ impl SentAssignments {
                 tasks.push(task.id);
             }
         }
+        // A sidecar may serve the connections of its primary.
+        for task in desired.values_mut().filter(|task| task.primary.is_some_and(|primary| self.withheld.contains(&primary))) {
+            let unsent = if task.recorded_state == TaskState::Running { TaskState::Running } else { task.desired_state };
+            task.desired_state = self.tasks.get(&task.id).map_or(unsent, |(sent, _)| *sent);
+        }
         self.withheld.retain(|id| desired.contains_key(id));
         self.drained.retain(|id| desired.contains_key(id));
         if !tasks.is_empty() {

@@ -13,6 +13,7 @@ const API_NEW: ApiVersion = ApiVersion::new(1, 53);
 fn config(spec: ContainerSpec) -> ContainerConfig {
     let task_id = TaskId::from_random([1; 16]);
     ContainerConfig {
+        primary: None,
         stack: None,
         restriction: None,
         task_id,

@@ -47,11 +47,13 @@ pub(in crate::executor::docker) async fn permit_start(
     let mut joins_any_bridge = true;
     if isolation.restriction(task)?.is_some() {
         let inspected = client.inspect_container(&client.engine().await?, id.as_str()).await?;
+        let mode = inspected.as_ref().and_then(|inspected| inspected.host_config.as_ref()?.network_mode.as_ref());
+        let is_sidecar = mode.is_some_and(|mode| mode.starts_with("container:"));
         let networks = inspected.and_then(|inspected| inspected.network_settings?.networks).unwrap_or_default();
         let linked = networks.iter().filter(|(name, _)| ![HOST_NETWORK, "none"].contains(&name.as_str()));
         let mut options = linked.map(|(_, endpoint)| endpoint.driver_opts.as_ref());
-        joins_any_bridge =
-            networks.is_empty() || !options.all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
+        joins_any_bridge = networks.is_empty() && !is_sidecar
+            || !options.all(|options| options.is_some_and(|options| options.contains_key(OPTION_ADDRESS)));
     }
     isolation.permit_start(task, joins_any_bridge).await.map(Some)
 }

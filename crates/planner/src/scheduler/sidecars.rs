@@ -1,0 +1,70 @@
+//! Adds the requirements of its sidecars to those of a task, and assigns them together.
+
+use super::{
+    filters::{Filter, PlacementRequest},
+    place_tasks,
+};
+use crate::{
+    accounting::loads::{Loads, NodeLoad},
+    planning_pass::PlanningPass,
+    sidecars::{attach, sidecars_of},
+    slots::SlotKey,
+    template::{Template, Templates},
+};
+use std::sync::Arc;
+use swarm_state::{Node, State, Task};
+use swarm_types::{ServiceId, TaskId, TaskState};
+
+#[derive(Debug, Clone)]
+pub(crate) struct SidecarTemplates<'a> {
+    state: &'a State,
+    templates: Vec<(ServiceId, Arc<Template>)>,
+}
+
+impl<'a> SidecarTemplates<'a> {
+    pub(super) fn of(state: &'a State, primary: ServiceId) -> Self {
+        let specs = sidecars_of(state, primary).filter_map(|sidecar| Some((sidecar.id, state.spec(sidecar.current.template)?)));
+        Self { state, templates: specs.map(|(id, spec)| (id, Arc::new(Template::new(Arc::clone(spec))))).collect() }
+    }
+
+    fn requests(&self) -> impl Iterator<Item = PlacementRequest<'_>> {
+        self.templates.iter().map(|(service, template)| PlacementRequest::of(self.state, *service, template))
+    }
+
+    /// Checks that the node suits each sidecar, and holds all of them in addition to the load `with_primary`.
+    pub(super) fn check(&self, node: &Node, loads: &Loads, with_primary: impl FnOnce() -> NodeLoad) -> Result<(), Filter> {
+        if self.templates.is_empty() {
+            return Ok(());
+        }
+        let mut load = with_primary();
+        for request in self.requests() {
+            request.check(node.id(), loads)?;
+            load = load.with_reservation(request.template, &request.claim(&load, node).ok_or(Filter::Resource)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the sidecars of an assigned task to the loads of a prediction.
+    pub(crate) fn add_loads(&self, primary: &Task, loads: &mut Loads, templates: &Templates) {
+        for request in self.requests() {
+            let generic_resources = primary.node_id.and_then(|node| request.check(node, loads).ok()).unwrap_or_default().into();
+            let task = Task { service_id: Some(request.service), spec: request.template.spec.id, generic_resources, ..primary.clone() };
+            loads.replace(None, Some(&task), templates);
+        }
+    }
+}
+
+/// Creates and assigns the sidecars of a task that has just got its node, before another task takes their resources.
+pub(super) fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
+    for sidecar in sidecars_of(pass.state, service) {
+        let primary = pass.tasks(service, key).iter().find(|task| task.id == id).cloned();
+        let template = pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
+        let Some((primary, template)) = primary.zip(template) else { continue };
+        let mut task = Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
+        task.service_id = Some(sidecar.id);
+        task.status.state = TaskState::Pending;
+        attach(&mut task, &primary);
+        pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
+        place_tasks(pass, sidecar.id, template, vec![(SlotKey::Primary(id), Arc::new(task))], &mut Vec::new());
+    }
+}

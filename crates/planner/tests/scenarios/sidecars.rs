@@ -1,0 +1,149 @@
+//! Tests sidecars.
+
+use crate::world::{GIB, World, constrain, label, reserve_memory};
+use swarm_planner::{DrainOutcome, is_up_to_date, preview_drain, preview_placement, service_status};
+use swarm_state::Task;
+use swarm_types::{Availability, FailureAction, STACK_LABEL, ServiceSpec, TaskState, UpdateConfig, UpdateOrder, sidecar::SIDECAR_LABEL};
+
+pub(crate) fn sidecar_of(primary: &str, gibibytes: i64) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| {
+        label(SIDECAR_LABEL, primary)(spec);
+        reserve_memory(gibibytes * GIB)(spec);
+    }
+}
+
+/// Asserts that exactly one task of the sidecar runs beside each running task of its primary.
+pub(crate) fn assert_paired(world: &World, name: &str) {
+    let state = &world.state;
+    let sidecar = world.get(name);
+    let [own, expected] = [Some(sidecar), state.primary_of(&sidecar.current.spec)].map(|service| {
+        let tasks = service.into_iter().flat_map(|service| state.tasks_of_service(service.id));
+        let running = tasks.filter(|task| task.status.state == TaskState::Running);
+        let mut groups = Vec::from_iter(running.map(|task| (task.primary().unwrap_or(task.id), task.node_id)));
+        groups.sort();
+        groups
+    });
+    assert_eq!(own, expected, "{}", world.tasks(name));
+}
+
+fn pairs(replicas: u64) -> World {
+    World::with_nodes(2).service("web", replicas).service_with("log", 1, sidecar_of("web", 0)).settled()
+}
+
+fn sorted_step(world: &mut World) -> String {
+    let text = world.step();
+    let mut lines = Vec::from_iter(text.lines());
+    lines.sort_unstable();
+    lines.join(", ")
+}
+
+#[test]
+fn a_sidecar_follows_the_creation_the_count_and_the_removal_of_its_primary() {
+    let mut world = World::with_nodes(2).service_with("log", 1, sidecar_of("web", 0)).settled().service("web", 1);
+    assert_eq!(sorted_step(&mut world), "create log.1 on n1, create web.1 on n1");
+    for replicas in [5, 2] {
+        world.scale("web", replicas);
+        world.settle();
+        assert_paired(&world, "log");
+        let status = service_status(&world.state, world.get("log"));
+        assert_eq!((status.running_tasks, status.desired_tasks), (replicas, replicas));
+    }
+    world.remove("web");
+    world.settle();
+    assert_eq!(world.tasks("log"), "");
+    let mut world = world.global("web").settled();
+    assert_eq!(world.spread("log"), [1, 1]);
+    world.update("web", label(STACK_LABEL, "other"));
+    world.settle();
+    assert_eq!(world.tasks("log"), "");
+}
+
+#[test]
+fn a_node_must_hold_and_suit_the_whole_group() {
+    let mut world = World::with_nodes(2).service_with("web", 2, reserve_memory(2 * GIB));
+    world = world.service_with("log", 1, sidecar_of("web", 1)).service_with("tls", 1, sidecar_of("web", 2));
+    world.update("tls", constrain(&["node.hostname==n2"]));
+    let reason = "no suitable node (insufficient resources on 1 node; scheduling constraints not satisfied on 1 node)";
+    let preview = preview_placement(&world.state, &["web", "log", "tls"].map(|name| world.get(name).id));
+    assert_eq!(Vec::from_iter(preview.iter().map(|failure| (failure.tasks, &*failure.reason))), [(1, reason)]);
+    world.settle();
+    assert_eq!(["web", "log", "tls"].map(|name| world.spread(name)), [[0, 1]; 3]);
+    assert_eq!(world.newest("web.2").status.err, reason);
+}
+
+#[test]
+fn a_failed_primary_restarts_with_its_sidecar() {
+    let mut world = pairs(1);
+    world.report("web.1", TaskState::Failed);
+    assert_eq!(sorted_step(&mut world), "prepare log.1 on n1, prepare web.1 on n1, stop log.1 on n1, stop web.1 on n1");
+    world.settle_for(4);
+    world.advance(1);
+    assert_eq!(sorted_step(&mut world), "start log.1 on n1, start web.1 on n1");
+}
+
+#[test]
+fn a_failed_sidecar_returns_beside_the_same_task_also_on_a_paused_node() {
+    let mut world = pairs(1);
+    let primary = world.newest("web.1");
+    world.availability("n1", Availability::Pause);
+    world.report("log.1", TaskState::Failed);
+    world.settle_for(5);
+    assert_paired(&world, "log");
+    assert_eq!(world.newest("web.1"), primary);
+}
+
+#[test]
+fn a_drain_moves_the_pair() {
+    let mut world = pairs(1);
+    let outcomes = Vec::from_iter(preview_drain(&world.state, world.node_id("n1")).into_iter().map(|(_, outcome)| outcome));
+    assert_eq!(outcomes, vec![DrainOutcome::Moves(world.node_id("n2")); 2]);
+    world.drain("n1");
+    assert_eq!(sorted_step(&mut world), "create log.1 on n2, create web.1 on n2, supersede web.1");
+    world.run_agents();
+    assert_eq!(sorted_step(&mut world), "stop log.1 on n1, stop web.1 on n1");
+}
+
+#[test]
+fn both_services_can_be_updated_on_a_full_node() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let mut world =
+            World::with_nodes(1).service_with("web", 1, reserve_memory(4 * GIB)).service_with("log", 1, sidecar_of("web", 4)).settled();
+        for name in ["web", "log"] {
+            world.update(name, |spec| spec.update_config = Some(UpdateConfig { order: Some(order), ..UpdateConfig::default() }));
+            world.image(name, "image:2");
+            world.settle_for(10);
+            assert_eq!(world.update_status(name), "completed: update completed", "{name} {order}");
+            assert_paired(&world, "log");
+        }
+    }
+}
+
+#[test]
+fn an_update_of_a_sidecar_follows_its_policy_and_keeps_the_primaries() {
+    let mut world = pairs(3);
+    let primaries = world.tasks("web");
+    let policy = UpdateConfig { parallelism: 2, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() };
+    world.update("log", |spec| spec.update_config = Some(policy));
+    world.image("log", "image:2");
+    assert_eq!(world.step().matches("prepare log").count(), 2);
+    let new = Task::clone(world.state.tasks().find(|task| task.by_update).expect("the update has begun"));
+    world.report_task(&new, TaskState::Rejected);
+    world.settle_for(20);
+    assert_eq!(world.update_status("log"), "rollback_completed: rollback completed");
+    assert_paired(&world, "log");
+    assert_eq!(world.tasks("web"), primaries);
+}
+
+#[test]
+fn a_canary_task_gets_a_sidecar_that_counts_as_no_replica() {
+    let mut world = pairs(2);
+    world.update("web", label("swarm.canary", "1"));
+    world.image("web", "image:2");
+    world.settle();
+    assert_eq!(world.running("log"), 3);
+    assert_eq!(world.state.tasks_of_service(world.get("log").id).filter(|task| is_up_to_date(&world.state, task)).count(), 2);
+    world.promote("web").expect("the canary runs");
+    world.settle_for(10);
+    assert_eq!(world.running("log"), 2);
+    assert_paired(&world, "log");
+}
