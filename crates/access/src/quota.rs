@@ -12,6 +12,7 @@ use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
+    schedule::SchedulePolicy,
     sidecar::{SIDECAR_LABEL, primary_name},
 };
 
@@ -173,7 +174,7 @@ fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> A
 fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amounts {
     let spec = &service.current.spec;
     let total = |resource| {
-        let replicas = count_tasks(state, spec);
+        let replicas = count_tasks(state, spec).saturating_add(extra_run_tasks(state, service));
         let current = task_usage(Some(policy), &spec.task_template, resource);
         let live =
             state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal());
@@ -213,11 +214,23 @@ fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) ->
 fn service_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
     let mut usage = Amounts::new();
     service.active_specs().for_each(|stored| raise_amounts(&mut usage, spec_usage(state, policy, &stored.spec)));
-    sum_amounts([usage, canary_usage(policy, service)].into_iter())
+    sum_amounts([usage, extra_usage(state, policy, service)].into_iter())
 }
 
-fn canary_usage(policy: Option<&StackPolicy>, service: &Service) -> Amounts {
-    let tasks = canary_count(service);
+/// Returns the tasks of a job on a schedule beyond those of one run. An update stops no run, so the tasks that remain from it count.
+fn extra_run_tasks(state: &State, service: &Service) -> u64 {
+    if service.schedule.is_none() {
+        return 0;
+    }
+    let spec = &service.current.spec;
+    let of_run = count_tasks(state, spec);
+    let open =
+        state.task_counts(service.id).filter(|(class, _)| class.desired <= TaskState::Complete && class.observed != TaskState::Complete);
+    of_run.saturating_mul(SchedulePolicy::of(spec).runs_max()).max(open.map(|(_, count)| count).sum()) - of_run
+}
+
+fn extra_usage(state: &State, policy: Option<&StackPolicy>, service: &Service) -> Amounts {
+    let tasks = canary_count(service).saturating_add(extra_run_tasks(state, service));
     let total = |resource| (resource, task_usage(policy, &service.current.spec.task_template, resource).saturating_mul(tasks));
     Amounts::from([(QuotaResource::Replicas, tasks), total(QuotaResource::Cpu), total(QuotaResource::Memory)])
 }

@@ -15,7 +15,7 @@ pub enum OrderError {
     Duplicate(String),
     #[error("service {service} depends on {dependency}, which the stack does not define")]
     UnknownDependency { service: String, dependency: String },
-    #[error("service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job")]
+    #[error("service {service} waits for {dependency} to complete, which needs the mode replicated-job or global-job, and no schedule")]
     NotAJob { service: String, dependency: String },
     /// The first service is also the last.
     #[error("depends_on has a cycle: {}", .0.join(" -> "))]
@@ -88,8 +88,9 @@ fn find_cycle(dependencies: &[BTreeSet<usize>], open: &[usize]) -> Option<Vec<us
     }
 }
 
+/// Whether a deployment runs the service to its completion. It only stores a job on a schedule.
 pub(crate) fn is_job(spec: &ServiceSpec) -> bool {
-    spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
+    (spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()) && !swarm_types::schedule::is_scheduled(spec)
 }
 
 pub(crate) fn awaits_completion(dependency: &Dependency) -> bool {

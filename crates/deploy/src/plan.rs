@@ -3,7 +3,7 @@
 use crate::{diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_planner::{canary_policy, is_desired, is_up_to_date, replicas};
+use swarm_planner::{canary_policy, is_desired, is_suspended, is_up_to_date, replicas, runs_on_update};
 use swarm_state::{Service, State};
 use swarm_types::{
     Extensions, ROUTE_LABEL, ServiceSpec,
@@ -25,6 +25,7 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
         fields.retain(|field| NEW_SERVICE_FIELDS.contains(&field.path.as_str()));
         let labels = &new.current.spec.labels;
         let effect = match new.current.spec.mode.replicated {
+            _ if new.schedule.is_some() => describe_schedule(None, new),
             _ if new.job.is_some() => "runs the job".to_owned(),
             _ if is_sidecar(labels) => format!("starts a task beside each task of {}", primary_name(labels).unwrap_or_default()),
             Some(_) => format!("starts {}", count_tasks(replicas(new))),
@@ -66,6 +67,9 @@ pub fn count_tasks(count: u64) -> String {
 }
 
 fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldChange]) -> String {
+    if new.schedule.is_some() {
+        return describe_schedule(Some(old), new);
+    }
     if new.job != old.job {
         return format!("runs the job again, because {}", explain(fields).as_deref().unwrap_or("its spec changes"));
     }
@@ -88,6 +92,18 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
         (_, None) => replacement,
     });
     effects.join(" and ")
+}
+
+fn describe_schedule(old: Option<&Service>, new: &Service) -> String {
+    let suspended = |service: &Service| service.schedule.as_ref().is_some_and(|schedule| is_suspended(schedule, &service.current.spec));
+    let effect = match (old.is_some_and(suspended), suspended(new)) {
+        _ if runs_on_update(new) => "removes the schedule",
+        (true, true) => "leaves the schedule suspended",
+        (true, false) => "resumes the schedule",
+        (false, true) => "suspends the schedule",
+        (false, false) => "applies from the next run of the schedule",
+    };
+    format!("starts no run, and {effect}")
 }
 
 /// Names the changes that reach a task.

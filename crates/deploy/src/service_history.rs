@@ -3,7 +3,7 @@
 use crate::{diff::diff_services, history::RevisionError};
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_planner::{is_same_revision, service_revisions};
+use swarm_planner::{is_same_revision, runs_on_update, service_revisions};
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
 use swarm_types::deploy::{ObjectChange, Outcome};
 
@@ -25,7 +25,7 @@ pub fn diff_service_revisions(
 
 /// Returns the spec of a revision with the current count. The default is the last revision that succeeded and differs from the current one.
 pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> Result<StoredSpec, RevisionError> {
-    if service.job.is_some() {
+    if runs_on_update(service) {
         return Err(RevisionError::Job(service.current.spec.name.clone()));
     }
     let revisions = service_revisions(state, service);

@@ -5,6 +5,7 @@ use crate::{
     canary::continue_or_start_canary,
     defaults::duration,
     predicates::is_on_node,
+    schedule::follow_spec,
     template::new_template,
 };
 use std::{sync::Arc, time::Duration};
@@ -42,7 +43,7 @@ pub fn new_service_with(
 ) -> (ServiceId, Vec<Change>) {
     let id = ServiceId::from_random(ids.random());
     let template = new_template(id, &spec, &payload_versions, ids);
-    let service = Service {
+    let mut service = Service {
         id,
         version: Version::default(),
         spec_version: Version::default(),
@@ -58,8 +59,9 @@ pub fn new_service_with(
         updated_by: String::new(),
         revision: Default::default(),
         job: None,
+        schedule: None,
     };
-    let service = Service { job: next_iteration(&service, now), ..service };
+    advance_job(&mut service, None, now);
     (id, vec![Change::create(Object::Spec(Arc::new(template))), Change::create(Object::Service(Arc::new(service)))])
 }
 
@@ -103,7 +105,7 @@ pub fn update_service_with(
     updated.update = None;
     updated.rollout = None;
     continue_or_start_canary(service, &mut updated, now);
-    updated.job = next_iteration(&updated, now);
+    advance_job(&mut updated, Some(&service.current.spec), now);
     changes.push(Change::update(Object::Service(Arc::new(updated))));
     changes
 }
@@ -140,7 +142,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     updated.previous = Some(std::mem::replace(&mut updated.current, previous));
     updated.updated_at = now;
     updated.rollout = None;
-    updated.job = next_iteration(&updated, now);
+    advance_job(&mut updated, Some(&service.current.spec), now);
     start_rollback(&mut updated, "manually requested rollback", now);
     Ok(vec![Change::update(Object::Service(Arc::new(updated)))])
 }
@@ -155,6 +157,14 @@ pub fn start_rollback(service: &mut Service, message: &str, now: Timestamp) {
         completed_at: None,
         message: message.to_owned(),
     });
+}
+
+/// Runs a job with its new spec, unless it has a schedule.
+fn advance_job(service: &mut Service, old: Option<&ServiceSpec>, now: Timestamp) {
+    follow_spec(service, old, now);
+    if service.schedule.is_none() {
+        service.job = next_iteration(service, now);
+    }
 }
 
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.

@@ -30,6 +30,7 @@ mod canary;
 mod commands;
 mod payloads;
 mod revisions;
+mod schedule;
 mod service_status;
 mod task_reports;
 
@@ -64,6 +65,9 @@ pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
+pub use schedule::{
+    RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,
+};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::placement_preview::preview_placement;
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};

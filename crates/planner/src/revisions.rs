@@ -95,6 +95,7 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
     let status = service_status(state, service);
     let tasks = || state.tasks_of_service(service.id);
     let has_succeeded = match (&service.current.spec.mode.replicated_job, service.job) {
+        _ if service.schedule.is_some() => true,
         (Some(job), _) => status.completed_tasks >= job_size(job).1,
         (None, Some(_)) => status.completed_tasks > 0 && status.desired_tasks == 0,
         (None, None) => {

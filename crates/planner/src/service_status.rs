@@ -19,6 +19,13 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
         desired_count +=
             count * u64::from(desired == TaskState::Running || waits || desired == TaskState::Complete && observed != TaskState::Complete);
     }
+    if service.schedule.is_some() {
+        // Runs may overlap, and an idle job desires no task.
+        let live =
+            || state.task_counts(service.id).filter(|(class, _)| class.desired <= TaskState::Complete && !class.observed.is_terminal());
+        let running_tasks = live().filter(|(class, _)| class.observed == TaskState::Running).map(|(_, count)| count).sum();
+        return ServiceStatus { running_tasks, desired_tasks: live().map(|(_, count)| count).sum(), ..status };
+    }
     let mode = &service.current.spec.mode;
     status.desired_tasks = match (&mode.replicated_job, mode.global.is_some() || mode.global_job.is_some()) {
         _ if is_sidecar(&service.current.spec.labels) => {

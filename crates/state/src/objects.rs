@@ -238,6 +238,9 @@ pub struct Service {
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
+    /// Present only for a job on a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Arc<crate::ScheduleState>>,
     /// The client that last changed the spec. Empty if the audit log was off.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub updated_by: String,

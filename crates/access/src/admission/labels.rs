@@ -44,6 +44,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.
             (SIDECAR_LABEL | SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL, LabelOwner::Service) => {}
+            (name, LabelOwner::Service) if swarm_types::schedule::SCHEDULE_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
             _ => match routes.check_label(name, value) {
                 Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),

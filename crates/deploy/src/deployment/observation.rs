@@ -67,6 +67,11 @@ impl<'a> Observation<'a> {
             slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
         }
         let desired = match &mode.replicated_job {
+            // A deployment neither awaits nor judges the runs of a schedule.
+            _ if service.schedule.is_some() => {
+                slots.clear();
+                0
+            }
             Some(job) => job_size(job).1,
             None if is_global => retain_eligible_nodes(state, counted, &mut slots),
             None => replicas(counted),

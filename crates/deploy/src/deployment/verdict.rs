@@ -40,7 +40,7 @@ pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now
     }
 }
 
-/// Takes back the services of the deployment, except jobs and those that another client has changed.
+/// Takes back the services of the deployment, except jobs without a schedule and those that another client has changed.
 fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, now: Timestamp) {
     let deployment = &mut stack.deployment;
     deployment.target = fallback;
@@ -49,7 +49,9 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     deployment.payload_baseline.clear();
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
-            state.service(baseline.id).filter(|live| live.job.is_none() && find_other_author(state, live, baseline).is_none())
+            state
+                .service(baseline.id)
+                .filter(|live| !swarm_planner::runs_on_update(live) && find_other_author(state, live, baseline).is_none())
         });
         match own {
             Some(_) if revision_of(state, fallback).service(&step.name).is_some() => deployment.steps.push(new_step(state, &step.name)),

@@ -82,7 +82,8 @@ pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) ->
     changed_payloads(old, new).filter_map(describe).collect()
 }
 
-/// Returns the number of the revision that a rollback restores, and that revision with the current counts and without its jobs.
+/// Returns the number of the revision that a rollback restores, and that revision with the current counts and without the jobs that
+/// would run again.
 pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, StackRevision), RevisionError> {
     let state = &view.state;
     let stack = require_stack(view, name)?;
@@ -91,7 +92,9 @@ pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, S
         None => find_earlier_success(state, stack).ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
     };
     let number = entry.api.number;
-    let mut revision = without_jobs(revision_of(state, entry.id));
+    let mut revision = StackRevision::clone(revision_of(state, entry.id));
+    let has_schedule = |name: &str| state.service_named(name).is_some_and(|live| swarm_types::schedule::is_scheduled(&live.current.spec));
+    revision.services.retain(|service| !is_job(&service.spec) || has_schedule(&service.spec.name));
     for RevisionService { spec, payload_versions, registry_auth, .. } in &mut revision.services {
         if spec.task_template.payloads(payload_versions).any(|id| state.payload_data(id.payload, id.number).is_none()) {
             return Err(RevisionError::PayloadRemoved { number, service: spec.name.clone() });

@@ -9,7 +9,7 @@ fn migrations_go_first_and_impossible_orders_are_refused() {
         ("a=1 started:b; b=1 started:c; c=1 healthy:b", "depends_on has a cycle: b -> c -> b"),
         ("a=1 started:a", "depends_on has a cycle: a -> a"),
         ("a=1 started:b", "service a depends on b, which the stack does not define"),
-        ("a=1 completed:b; b=1", "service a waits for b to complete, which needs the mode replicated-job or global-job"),
+        ("a=1 completed:b; b=1", "service a waits for b to complete, which needs the mode replicated-job or global-job, and no schedule"),
     ] {
         assert_eq!(deploy_order(&parse(file)).unwrap_err().to_string(), error);
     }

@@ -14,6 +14,7 @@ mod reaper;
 mod reload;
 mod replicated;
 mod restart;
+mod scheduled_job;
 mod service_pass;
 mod steady_state;
 mod update_settings;
@@ -30,6 +31,9 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     let mode = &service.current.spec.mode;
     let is_global = mode.global.is_some() || mode.global_job.is_some();
     let mut pass = ServicePass::new(planning, id, is_global);
+    if let Some(schedule) = &pass.service().schedule {
+        return scheduled_job::reconcile_scheduled_job(&mut pass, schedule);
+    }
     if pass.is_job {
         return job::reconcile_job(&mut pass, dirty);
     }

@@ -1,6 +1,6 @@
 //! Chooses the versions for a spec that a client sends.
 
-use crate::defaults::normalized;
+use crate::{defaults::normalized, schedule::runs_on_update};
 use std::{cell::LazyCell, collections::BTreeMap};
 use swarm_state::{Service, State};
 use swarm_types::{PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec, access::stack_of, deploy::PayloadVersions};
@@ -21,7 +21,7 @@ pub fn choose_payload_versions(
     let pin = spec.labels.get(PIN_LABEL);
     let moves_pin = existing.and_then(|service| service.current.spec.labels.get(PIN_LABEL)).is_some_and(|old| Some(old) != pin);
     let takes_current = LazyCell::new(|| {
-        moves_pin || existing.is_some_and(|service| service.job.is_some() && of_stack.is_none() || changes_template(service, spec))
+        moves_pin || existing.is_some_and(|service| runs_on_update(service) && of_stack.is_none() || changes_template(service, spec))
     });
     let choose = |id: PayloadId| {
         let current = state.current_payload_version(id);
@@ -40,7 +40,7 @@ pub fn choose_payload_versions(
 
 /// Whether the service should follow the current version. That would run a job again, or replace the spec that a canary tests.
 pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId) -> bool {
-    service.job.is_none()
+    !runs_on_update(service)
         && service.canary.is_none()
         && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
 }

@@ -69,6 +69,8 @@ fn hold_of<'a>(state: &'a State, spec: &ServiceSpec, id: PayloadId) -> Option<(&
 
 fn last_write(state: &State, stack: &str) -> Timestamp {
     let times = state.stack_objects(stack).filter_map(|object| match object {
+        // Each run changes `updated_at`.
+        Object::Service(service) if service.schedule.is_some() => Some(service.revision.created_at),
         Object::Service(service) => Some(service.updated_at),
         Object::Secret(secret) => Some(secret.updated_at),
         Object::Config(config) => Some(config.updated_at),

@@ -11,6 +11,7 @@ mod nodes;
 mod placement;
 mod random;
 mod restart;
+mod schedules;
 mod sidecars;
 mod status;
 mod updates;

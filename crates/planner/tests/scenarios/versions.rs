@@ -192,3 +192,15 @@ fn a_staged_version_changes_no_service_and_its_number_is_not_reused() {
     assert_eq!(settled_versions(&mut world), [3, 3]);
     assert_eq!([1, 2, 3].map(|number| world.state.payload_data(key(), number).map(|data| data.bytes()[0])), [Some(1), None, Some(3)]);
 }
+
+#[test]
+fn a_job_on_a_schedule_follows_a_version_without_a_run() {
+    let mut world = world_with(|spec| {
+        spec.mode = ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() };
+        label(schedule::SCHEDULE_LABEL, "@daily")(spec);
+    });
+    publish(&mut world, false);
+    follow(&mut world);
+    world.settle();
+    assert_eq!((world.get("web").current.payload_versions.values().next(), world.state.tasks().count()), (Some(&2), 0));
+}

@@ -2,8 +2,10 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
-pub mod sidecar;
 pub mod placement;
+pub mod sidecar;
+
+pub mod schedule;
 
 use crate::{
     Labels, ROUTE_LABEL, Release,
@@ -30,6 +32,7 @@ pub struct Extensions {
     /// The value of [`RELOAD_LABEL`], without the prefix `SIG`.
     pub reload_signal: Option<&'static str>,
     pub canary: CanaryPolicy,
+    pub schedule: schedule::SchedulePolicy,
 }
 
 struct Label {
@@ -70,6 +73,32 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: placement::EXPECTED_NAMES,
         parse: |extensions, value| placement::parse_names(value).map(|names| extensions.affinity.never_with = names),
+    },
+    Label { name: schedule::SCHEDULE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label { name: schedule::TIMEZONE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: schedule::OVERLAP_LABEL,
+        since: Release::FIRST,
+        expected: "forbid, replace or allow",
+        parse: |extensions, value| value.parse().ok().map(|overlap| extensions.schedule.overlap = overlap),
+    },
+    Label {
+        name: schedule::TIMEOUT_LABEL,
+        since: Release::FIRST,
+        expected: "a duration such as 1h, or 0",
+        parse: |extensions, value| schedule::parse_duration(value).map(|timeout| extensions.schedule.timeout = timeout),
+    },
+    Label {
+        name: schedule::CATCH_UP_LABEL,
+        since: Release::FIRST,
+        expected: "a duration such as 1h, or 0",
+        parse: |extensions, value| schedule::parse_duration(value).map(|age| extensions.schedule.catch_up = age),
+    },
+    Label {
+        name: schedule::SUSPENDED_LABEL,
+        since: Release::FIRST,
+        expected: "true or false",
+        parse: |extensions, value| value.parse().ok().map(|is_suspended| extensions.schedule.is_suspended = is_suspended),
     },
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
     Label {

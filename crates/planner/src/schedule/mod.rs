@@ -1,0 +1,19 @@
+//! Decides when a job on a schedule starts a run, and keeps its history. `orchestrator/scheduled_job.rs` runs the tasks.
+//!
+//! Invariants:
+//! - One batch moves the cursor over an occurrence, records its run and creates its first tasks. No leader can therefore repeat it.
+//! - An occurrence that starts no run is recorded with its reason, unless the job is suspended.
+//! - A change of the spec starts no run and ends none.
+
+mod calendar;
+mod checks;
+mod commands;
+pub(crate) mod occurrences;
+pub(crate) mod runs;
+mod status;
+
+pub use checks::{ScheduleError, check_schedule_spec};
+pub(crate) use commands::follow_spec;
+pub use commands::{RunError, run_job, runs_on_update, suspend_job};
+pub use occurrences::is_suspended;
+pub use status::{next_run_at, schedule_status};
