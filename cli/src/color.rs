@@ -26,7 +26,7 @@ pub(crate) fn state_style(text: &str) -> Style {
     let state = text.split([' ', ',', '\n']).next().unwrap_or_default().to_lowercase();
     match state.split_once('/') {
         // A job is not meant to keep tasks running.
-        Some(_) if text.contains("completed") => Style::new(),
+        Some(_) if text.contains("completed") || text.contains("scheduled") => Style::new(),
         Some((running, desired)) if running == desired => GOOD,
         Some(("0", _)) => ERROR,
         Some(_) => WARNING,

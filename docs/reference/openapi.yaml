@@ -779,6 +779,103 @@ paths:
                 items: {$ref: "#/components/schemas/PayloadUsage"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/runs:
+    get:
+      operationId: listRuns
+      x-served-by: manager
+      summary: Describe the schedule of a job and its last runs
+      description: Serves `swarm service runs`. A service without a schedule gets status 400.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200":
+          description: The schedule.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Schedule: {type: string}
+                  Timezone: {type: string}
+                  Suspended: {type: boolean}
+                  NextRunAt: {type: [string, "null"], format: date-time}
+                  LastSuccessAt: {type: [string, "null"], format: date-time}
+                  Runs:
+                    type: array
+                    description: Newest first.
+                    items:
+                      type: object
+                      properties:
+                        Number: {type: [integer, "null"], description: Null for skipped times.}
+                        State: {type: string, enum: [running, succeeded, failed, timed-out, replaced, skipped]}
+                        ScheduledAt: {type: [string, "null"], format: date-time, description: Null if a client has started the run.}
+                        StartedAt: {type: string, format: date-time}
+                        EndedAt: {type: [string, "null"], format: date-time}
+                        Message: {type: string, description: Why the run has not succeeded.}
+                        Skipped: {type: integer, description: The number of skipped times from `ScheduledAt` on.}
+                        Tasks:
+                          type: array
+                          description: Oldest first. Each attempt is a task.
+                          items:
+                            type: object
+                            properties:
+                              ID: {type: string}
+                              NodeID: {type: [string, "null"]}
+                              State: {type: string}
+                              ExitCode: {type: [integer, "null"]}
+                              Error: {type: string}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/run:
+    post:
+      operationId: startRun
+      x-served-by: manager
+      summary: Start a run of a scheduled job now
+      description: Serves `swarm service run`. A forbidden overlap gets status 409.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200":
+          description: The run has started.
+          content:
+            application/json:
+              schema: {type: object, properties: {Number: {type: integer}}}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/suspend:
+    post:
+      operationId: suspendJob
+      x-served-by: manager
+      summary: Suspend the schedule of a job
+      description: Serves `swarm service suspend`. The spec and the active runs do not change.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200": {description: The schedule is suspended.}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/resume:
+    post:
+      operationId: resumeJob
+      x-served-by: manager
+      summary: Resume the schedule of a job
+      description: Serves `swarm service resume`. A job that its label suspends gets status 409.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200": {description: The schedule counts from now.}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/services/{id}/history:
     get:
       operationId: listServiceRevisions

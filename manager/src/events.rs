@@ -24,7 +24,7 @@ pub struct ClusterEvent {
     /// `node`, `service` and so on.
     #[serde(rename = "Type")]
     pub kind: &'static str,
-    /// `create`, `update`, `remove` or `remote_access`.
+    /// `create`, `update`, `remove`, `remote_access`, or an action of a schedule.
     #[serde(rename = "Action")]
     pub action: &'static str,
     #[serde(rename = "Actor")]
@@ -103,7 +103,7 @@ impl EventLog {
                         let written = entry.events.iter().filter_map(|change| change.new.as_ref());
                         latest = written.map(|new| timestamps(new).1).fold(latest, Timestamp::max);
                         let now = if up_to_date() { crate::now() } else { latest };
-                        self.add(entry.events.iter().filter_map(|change| event_for(change, now)));
+                        self.add(entry.events.iter().flat_map(|change| events_for(change, now)));
                     }
                     Err(RecvError::Lagged(entries)) => tracing::warn!(entries, "the event log fell behind and skipped changes"),
                     Err(RecvError::Closed) => return,
@@ -162,6 +162,16 @@ impl EventReader {
             self.next.changed().await.ok()?;
         }
     }
+}
+
+/// Adds the events of a schedule. A run is no update of its service, because tools reload their configuration on an update.
+fn events_for(change: &Change, now: Timestamp) -> Vec<ClusterEvent> {
+    let Some(event) = event_for(change, now) else { return Vec::new() };
+    let (Some(Object::Service(old)), Some(Object::Service(new))) = (&change.old, &change.new) else { return vec![event] };
+    let is_update = old.schedule == new.schedule || old.spec_version != new.spec_version;
+    let of_schedule = crate::schedule_monitoring::schedule_events(old, new).into_iter();
+    let complete = |(action, changed)| ClusterEvent { action, actor: Actor { changed, ..event.actor.clone() }, ..event.clone() };
+    is_update.then(|| event.clone()).into_iter().chain(of_schedule.map(complete)).collect()
 }
 
 /// Returns the event for a change, if Docker has one. `now` is the time of a removal.

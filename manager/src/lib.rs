@@ -30,6 +30,7 @@ mod proxy;
 mod quota;
 pub mod raft;
 pub mod recovery;
+mod schedule_monitoring;
 pub mod server;
 pub mod store;
 pub mod version_gate;

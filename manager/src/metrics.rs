@@ -60,6 +60,7 @@ impl MetricSources {
         out.add_counter("planner_failed_commits", "Plans that conflicted or could not be stored", self.planner.failed_commits.get());
         if leadership.is_own() {
             add_cluster(&mut out, &store);
+            crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
         }

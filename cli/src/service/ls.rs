@@ -68,6 +68,9 @@ fn replicas(service: &Service) -> String {
     let status = service.service_status.unwrap_or_default();
     let counts = format!("{}/{}", status.running_tasks, status.desired_tasks);
     let mode = &service.spec.mode;
+    if swarm_types::schedule::is_scheduled(&service.spec) {
+        return format!("{counts} (scheduled)");
+    }
     if let Some(job) = &mode.replicated_job {
         let total = job.total_completions.unwrap_or(1);
         return format!("{counts} ({}/{total} completed)", status.completed_tasks);

@@ -17,6 +17,7 @@ mod pretty;
 pub(crate) mod progress;
 mod ps;
 mod rollback;
+mod runs;
 mod scale;
 mod spec;
 mod stats;
@@ -68,6 +69,18 @@ pub(crate) enum ServiceCommand {
     /// Scale one or multiple replicated services
     #[command(override_usage = "SERVICE=REPLICAS [SERVICE=REPLICAS...]")]
     Scale(ScaleArgs),
+    /// Start a run of a scheduled job now
+    #[command(override_usage = "[OPTIONS] SERVICE")]
+    Run(runs::RunArgs),
+    /// List the last runs of a scheduled job
+    #[command(override_usage = "[OPTIONS] SERVICE")]
+    Runs(runs::RunsArgs),
+    /// Suspend the schedule of one or more jobs
+    #[command(override_usage = "SERVICE [SERVICE...]")]
+    Suspend(runs::SuspendArgs),
+    /// Resume the schedule of one or more jobs
+    #[command(override_usage = "SERVICE [SERVICE...]")]
+    Resume(runs::SuspendArgs),
     /// Update all tasks of a service to its canary
     #[command(override_usage = "[OPTIONS] SERVICE")]
     Promote(PromoteArgs),
@@ -236,6 +249,10 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             invocation.at_least_one_arg(&args.services)?;
             scale::scale(args.detach.detach.unwrap_or_default(), &args.services, invocation, cli).await
         }
+        ServiceCommand::Run(args) => runs::run(&args, invocation, cli).await,
+        ServiceCommand::Runs(args) => runs::runs(&args, invocation, cli).await,
+        ServiceCommand::Suspend(args) => runs::switch("suspend", &args, invocation, cli).await,
+        ServiceCommand::Resume(args) => runs::switch("resume", &args, invocation, cli).await,
         ServiceCommand::Promote(args) => update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await,
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;

@@ -85,7 +85,8 @@ pub(super) fn author_name(state: &State, subject: Subject, caller: &Caller) -> S
 pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Change>, detail: String) {
     let state = &view.state;
     let is_local = request.subject == Subject::Local;
-    for change in changes.iter_mut() {
+    let keeps_spec = ["service.run", "service.suspend", "service.resume"].contains(&request.action);
+    for change in changes.iter_mut().filter(|_| !keeps_spec) {
         if let Change::Put { object: Object::Service(service), .. } = change {
             let service = Arc::make_mut(service);
             let author = author_name(state, request.subject, &request.caller);

@@ -16,6 +16,7 @@ mod context;
 mod endpoints;
 mod port;
 mod request;
+mod schedules;
 mod serve;
 mod status;
 

@@ -178,6 +178,10 @@ pub enum ApiError {
     #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error(transparent)]
+    Schedule(#[from] swarm_planner::ScheduleError),
+    #[error(transparent)]
+    Run(#[from] swarm_planner::RunError),
+    #[error(transparent)]
     Revision(#[from] RevisionError),
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
@@ -335,6 +339,8 @@ impl ApiError {
             Self::TooManyFailures(_) | Self::TooMany(_) => WireFormat::Plain(StatusCode::TOO_MANY_REQUESTS),
             Self::AccessEnded => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
             Self::NoWebSocket | Self::PortOff | Self::UiHostRouted { .. } => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::Schedule(_) | Self::Run(swarm_planner::RunError::NoSchedule(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::Run(_) => WireFormat::Plain(StatusCode::CONFLICT),
             Self::User(UserError::Exists(_)) => WireFormat::Plain(StatusCode::CONFLICT),
             Self::User(_) | Self::VersionTooOld(_) | Self::VersionTooNew(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::PortOfApi(_) | Self::ApiPortPublished { .. } => WireFormat::Rpc(InvalidArgument),

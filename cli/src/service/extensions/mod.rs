@@ -1,5 +1,6 @@
 //! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
 
+pub(super) mod schedule;
 mod sidecar;
 
 use crate::cli::Cli;
@@ -11,12 +12,15 @@ use swarm_types::{Labels, Service, ServiceSpec};
 pub(crate) struct ExtensionFlags {
     #[command(flatten)]
     sidecar: sidecar::SidecarFlags,
+    #[command(flatten)]
+    pub(super) schedule: schedule::ScheduleFlags,
 }
 
 impl ExtensionFlags {
     /// Runs after all other flags, for `create` and for `update`.
     pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
         self.sidecar.merge(&mut spec.labels);
+        self.schedule.merge(&mut spec.labels);
         Ok(())
     }
 }
@@ -26,6 +30,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     let mut text = String::new();
     text.extend(sidecar::describe(service));
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
+    text.push_str(&schedule::describe(service, cli).await?);
     Ok(text)
 }
 

@@ -45,6 +45,13 @@ pub(crate) struct LogsFlags {
     timestamps: Option<bool>,
 }
 
+impl LogsFlags {
+    /// Returns the flags that print the whole log of the task.
+    pub(super) fn for_task(task: &Task) -> Self {
+        Self { raw: Some(has_tty(&task.spec)), ..Self::default() }
+    }
+}
+
 /// The service or task whose logs are printed.
 struct LogTarget {
     /// API path of the logs.

@@ -11,6 +11,7 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
 use crate::query::{Filters, escape};
 use crate::render::canary::read_canary;
+use crate::service::extensions::schedule::{describe_next_run, read_schedule};
 use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
 use crate::wording::{reword_update_message, task_in_update_message};
@@ -135,6 +136,12 @@ impl<'a> ServiceWait<'a> {
     async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
         let api = &self.cli.api;
         let service: Service = api.get(&format!("/services/{}", escape(self.name))).await?;
+        // The update that removes a schedule starts no run either.
+        if service.previous_spec.iter().chain([&service.spec]).any(swarm_types::schedule::is_scheduled) {
+            let next = describe_next_run(&read_schedule(service.id.as_str(), self.cli).await?);
+            messages.push(ProgressMessage::Text(format!("Next run: {next}")));
+            return Ok(PollOutcome::Finished);
+        }
         // The history may no longer hold the task that stopped an update. The update's message still has the reason.
         if let Some(id) = service.update_status.as_ref().and_then(|status| task_in_update_message(&status.message))
             && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await

@@ -71,7 +71,7 @@ pub(super) fn reject_update_config_for_jobs(mode: &ServiceMode, given: bool) -> 
 
 fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {
     let service = &flags.service;
-    let word = flags.mode.as_deref().unwrap_or("replicated");
+    let word = flags.mode.as_deref().unwrap_or(flags.extensions.schedule.default_mode()?);
     let only = |flag: &str, modes: &str| Err(CliError::new(format!("{flag} can only be used with {modes} mode")));
     if matches!(word, "global" | "global-job") {
         if service.replicas.is_some() {

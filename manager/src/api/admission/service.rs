@@ -355,6 +355,7 @@ pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service
     if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
         return Err(ApiError::AccountWithoutStack);
     }
+    swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
     check_canary_spec(spec)?;
     let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
     new.map_or(Ok(()), |label| Err(label.into()))

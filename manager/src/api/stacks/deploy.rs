@@ -95,7 +95,7 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     revision.services.retain_mut(|service| {
         let staged = staging.state().service_named(&service.spec.name).expect("the revision was captured from this state");
         let old = restored.service(&service.spec.name);
-        let is_kept = old.is_some() || staged.job.is_some();
+        let is_kept = old.is_some() || swarm_planner::runs_on_update(staged);
         service.depends_on = old.map(|old| old.depends_on.clone()).unwrap_or_default();
         changes.extend(if is_kept {
             old.and_then(|_| describe_service(state, staging.view(), staged))

@@ -61,3 +61,20 @@ async fn until_ends_the_stream_and_invalid_times_are_rejected() {
         assert_eq!((status, body["message"].as_str()), (StatusCode::BAD_REQUEST, Some(text)));
     }
 }
+
+#[tokio::test]
+async fn a_run_has_its_own_events_and_is_no_update() {
+    let world = World::new();
+    let live = world.send(get("/events?filters=%7B%22type%22%3A%5B%22service%22%5D%7D")).await.into_body();
+    let labels = json!({"swarm.schedule": "@daily", "swarm.schedule.overlap": "replace"});
+    world.post("/services/create", &with(with(spec("job"), "/Mode", json!({"ReplicatedJob": {}})), "/Labels", labels)).await;
+    for action in ["suspend", "run", "run", "resume"] {
+        world.post(&format!("/swarm/services/job/{action}"), &Value::Null).await;
+    }
+    let events = Value::from(take(live, 6).await);
+    assert_eq!(field(&events, "/Action"), ["create", "suspend", "run_start", "run_end", "run_start", "resume"]);
+    assert_eq!(
+        events[3]["Actor"]["Attributes"],
+        json!({"name": "job", "run": "1", "state": "replaced", "message": "run 2 has replaced it"})
+    );
+}

@@ -82,6 +82,10 @@ const EXPECTATIONS: &str = "
     GET /services/{id}/logs operator 200 404
     POST /services/create deployer 201 403
     POST /services/{id}/update operator 200 404
+    GET /swarm/services/{id}/runs viewer 400 404
+    POST /swarm/services/{id}/run operator 400 404
+    POST /swarm/services/{id}/suspend operator 400 404
+    POST /swarm/services/{id}/resume operator 400 404
     GET /swarm/services/{id}/history viewer 200 404
     GET /swarm/services/{id}/diff viewer 400 404
     POST /swarm/services/{id}/rollback deployer 400 404

@@ -5,11 +5,11 @@ use crate::api::stacks::deployer::advance_stack;
 use swarm_deploy::LeaderTime;
 use swarm_types::deploy::Outcome;
 
-const DEPLOY: &str = "/swarm/stacks/shop/deploy";
-const ROLLBACK: &str = "/swarm/stacks/shop/rollback";
+pub(super) const DEPLOY: &str = "/swarm/stacks/shop/deploy";
+pub(super) const ROLLBACK: &str = "/swarm/stacks/shop/rollback";
 
 /// Returns a service without replicas that uses the secret `shop_key`.
-fn idle(name: &str, image: &str) -> Value {
+pub(super) fn idle(name: &str, image: &str) -> Value {
     let secrets = json!([{"SecretName": "shop_key", "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 292}}]);
     let container = json!({"Image": image, "Secrets": secrets, "Env": [format!("KEY=private-{image}")]});
     json!({"Spec": with(with(service(name), REPLICAS, json!(0)), CONTAINER, container)})
@@ -19,7 +19,7 @@ fn job(name: &str, image: &str) -> Value {
     with(idle(name, image), "/Spec/Mode", json!({"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 0}}))
 }
 
-fn file(secret: &str, services: &[Value]) -> Value {
+pub(super) fn file(secret: &str, services: &[Value]) -> Value {
     json!({"Stack": {"Services": services, "Secrets": [with(named("shop_key"), "/Data", json!(secret))]}, "Prune": true})
 }
 
@@ -38,14 +38,14 @@ async fn settle(world: &World) -> Value {
     world.get("/swarm/stacks/shop/deployment").await.1
 }
 
-async fn succeed(world: &World, client: &Client, path: &str, body: &Value) {
+pub(super) async fn succeed(world: &World, client: &Client, path: &str, body: &Value) {
     allowed(client.post(path, body).await);
     let deployment = settle(world).await;
     assert_eq!(deployment["Outcome"], "succeeded", "{deployment}");
 }
 
 /// Lists the image and the version of the secret for each service, and then the current version.
-fn live(world: &World) -> String {
+pub(super) fn live(world: &World) -> String {
     let state = world.store.state();
     let describe = |service: &Arc<Service>| {
         let image = &service.current.spec.task_template.container_spec.as_ref().unwrap().image;

@@ -8,6 +8,7 @@ mod policies;
 mod quotas;
 mod routes;
 mod rules;
+mod schedules;
 mod service_history;
 mod updates;
 mod versions;
