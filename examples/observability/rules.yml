@@ -78,6 +78,9 @@ groups:
         expr: max by (host) (swarm_route_certificate_failures > 0 or swarm_route_certificate_days_left{source="secret"} < 14)
         for: 1h
         annotations: {summary: "{{ $labels.host }} needs a new certificate. Run `swarm route ls`."}
+      - alert: ScheduledJobFailed
+        expr: max by (service) (swarm_job_last_run_failed) > 0
+        annotations: {summary: "The last run of {{ $labels.service }} has failed. Run `swarm service runs`."}
       - alert: BackupOverdue
         expr: time() - max(swarm_last_backup_timestamp_seconds) > 2 * 86400
         annotations: {summary: "The swarm has no backup of the last two days. Run `swarm backup`."}

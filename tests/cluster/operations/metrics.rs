@@ -18,6 +18,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the guide lists every metric, and the example uses no other", names_are_documented),
     ("usage, health and restarts follow a slot", metrics_follow_a_slot),
     ("connections and repairs are counted", connections_and_repairs_are_counted),
+    ("the runs of a schedule are counted", runs_are_counted),
     ("a saved backup is recorded", backup_is_recorded),
     ("the port serves nothing else, and needs no engine", port_serves_only_metrics),
     ("the configuration file can name a socket", socket_serves_metrics),
@@ -63,6 +64,16 @@ fn names_are_documented(cluster: &Cluster) -> Result<()> {
         ensure!(unknown.is_empty(), "{file} uses {unknown:?}");
     }
     Ok(())
+}
+
+fn runs_are_counted(cluster: &Cluster) -> Result<()> {
+    let of_job = |name: &str| format!(r#"swarm_job_{name}{{stack="",service="report"}}"#);
+    create(cluster, &format!("--name report --schedule '0 0 29 2 *' --no-healthcheck --entrypoint sh {HEALTH} -c exit"))?;
+    swarm_tests::services::swarm_stdout(cluster, "service run report")?;
+    let succeeded_at = expect_metric(cluster, 1, MANAGER, &of_job("last_success_timestamp_seconds"), |seconds| seconds > 0.0)?;
+    expect_metric(cluster, 1, MANAGER, &of_job("next_run_timestamp_seconds"), |seconds| seconds > succeeded_at)?;
+    expect_metric(cluster, 1, MANAGER, r#"swarm_job_runs_total{stack="",service="report",state="succeeded"}"#, |runs| runs == 1.0)?;
+    swarm_tests::services::remove(cluster, &["report"])
 }
 
 fn metrics_follow_a_slot(cluster: &Cluster) -> Result<()> {

@@ -4,6 +4,7 @@ mod convergence;
 mod deployments;
 mod faults;
 mod networks;
+mod schedules;
 
 use crate::{
     agent::{self, PersistedState},
@@ -59,6 +60,8 @@ const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
 /// One in this many worlds ends with the deployment of a stack.
 const DEPLOYMENT_EVERY: u64 = 11;
+/// One in this many worlds ends with a job on a schedule.
+const SCHEDULE_EVERY: u64 = 127;
 
 /// Printed if the world hangs or panics.
 static LAST_EVENT: Mutex<String> = Mutex::new(String::new());
@@ -122,6 +125,7 @@ pub(crate) struct World {
     intruder: Option<(Process, Intruder)>,
     /// Only every second world has cluster networks, because they slow the simulation down.
     has_networks: bool,
+    has_schedule: bool,
     has_deployment: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
@@ -155,6 +159,7 @@ impl World {
             clients: Process::default(),
             clients_stop: Arc::default(),
             intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
+            has_schedule: seed % SCHEDULE_EVERY == 41,
             has_networks: seed % 2 == 1,
             has_deployment: seed % DEPLOYMENT_EVERY == 3,
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
@@ -469,6 +474,9 @@ impl World {
             deployments::check_deployment(self)?;
         } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
+        }
+        if self.has_schedule {
+            schedules::check_schedule(self)?;
         }
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
         self.oracle.record_list(&self.oracle.known(), &names, "in the end");

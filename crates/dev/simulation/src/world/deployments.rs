@@ -154,7 +154,7 @@ fn deploy(
     Err(format!("the deployment has no verdict: {:?}", world.newest.stacks().named(STACK)))
 }
 
-fn find_leader(world: &World) -> Option<usize> {
+pub(super) fn find_leader(world: &World) -> Option<usize> {
     world.hosts.iter().position(|host| {
         let running = host.manager_setup.running.lock().expect("the lock is not poisoned");
         running.as_ref().is_some_and(|running| running.store.leadership().borrow().is_own())
