@@ -956,6 +956,92 @@ paths:
         "404": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volume-uses:
+    get:
+      operationId: listVolumeUses
+      x-served-by: manager
+      summary: List on which nodes the slots have their local volumes
+      description: Serves `swarm node drain` and `swarm service inspect --pretty`.
+      parameters:
+        - {name: node, in: query, description: "Selects the volumes on this node.", schema: {type: string}}
+        - {name: service, in: query, description: "Selects the slots of this service.", schema: {type: string}}
+      responses:
+        "200": {description: "A list of objects with Volume, Service, Slot, Node and Sticky."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volume-moves:
+    get:
+      operationId: listVolumeMoves
+      x-served-by: manager
+      summary: List the running moves of volumes, and the last ended ones
+      description: Serves `swarm volume move`.
+      responses:
+        "200": {description: "A list of objects with ID, Volumes, Source, Target, Phase, Error, CopiedBytes and StartedAt."}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volumes/{id}/move:
+    post:
+      operationId: moveVolume
+      x-served-by: manager
+      summary: Start to move a volume and its tasks to another node
+      description: Serves `swarm volume move`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: to, in: query, description: "The target. Without it the scheduler chooses.", schema: {type: string}}
+        - {name: from, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
+      responses:
+        "200": {description: "The move, as listVolumeMoves shows it."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volumes/{id}/cancel-move:
+    post:
+      operationId: cancelVolumeMove
+      x-served-by: manager
+      summary: Cancel the move of a volume
+      description: Serves `swarm volume move --cancel`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+      responses:
+        "200": {description: "The move, as listVolumeMoves shows it."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volumes/{id}/forget:
+    post:
+      operationId: forgetVolume
+      x-served-by: manager
+      summary: Give up the data of a volume on one node
+      description: Serves `swarm volume forget`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: node, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
+      responses:
+        "200": {description: "The slots of that copy start on an empty volume."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volumes/{id}/adopt:
+    post:
+      operationId: adoptVolume
+      x-served-by: manager
+      summary: Declare which node has the data of a volume
+      description: Serves `swarm volume adopt`.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: node, in: query, description: "The node that has the data.", schema: {type: string}}
+        - {name: from, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
+      responses:
+        "200": {description: "The slots run on that node."}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/services/{id}/promote:
     post:
       operationId: promoteCanary

@@ -217,6 +217,8 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::BrowserSession(_)
         | Key::Stack(_)
         | Key::StackRevision(_)
+        | Key::Volume(_)
+        | Key::VolumeMove(_)
         | Key::StackPolicy(_)
         | Key::AuditRecord => None,
     }

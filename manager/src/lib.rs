@@ -34,6 +34,7 @@ mod schedule_monitoring;
 pub mod server;
 pub mod store;
 pub mod version_gate;
+pub mod volume_loop;
 
 pub use swarm_types::error_chain::chain;
 

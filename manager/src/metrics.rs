@@ -61,6 +61,7 @@ impl MetricSources {
         if leadership.is_own() {
             add_cluster(&mut out, &store);
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
+            crate::volume_loop::add_volume_metrics(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
         }

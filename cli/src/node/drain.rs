@@ -1,12 +1,61 @@
-//! `node update --wait`: waits until a drained node runs no task.
+//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until it runs no task.
 
+use super::update::{read_node, write_node};
 use crate::cli::Cli;
+use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::Filters;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
+use crate::volume::moves::{follow_move, start_move};
 use std::collections::BTreeSet;
-use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState};
+use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, volumes::VolumeUse};
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct DrainArgs {
+    /// First move the local volumes of the node's tasks to other nodes
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    move_volumes: Option<bool>,
+    #[arg(hide = true)]
+    nodes: Vec<String>,
+}
+
+/// The node keeps its availability during the moves, so that the tasks of a failed move continue on it.
+pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let name = invocation.one_arg(&args.nodes)?;
+    let id = read_node(name, cli).await?.id;
+    if args.move_volumes.unwrap_or_default() {
+        move_volumes(id, cli).await.inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
+    }
+    warn_of_volumes(id, cli).await?;
+    let mut node = read_node(id.as_str(), cli).await?;
+    node.spec.insert("Availability".to_owned(), Availability::Drain.as_str().into());
+    write_node(&node, cli).await?;
+    wait_until_empty(id, name, cli).await
+}
+
+async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
+    let mut moved = BTreeSet::new();
+    while let Some(next) = read_volume_uses(node, cli).await?.into_iter().find(|used| !moved.contains(&used.volume)) {
+        let status = start_move(&next.volume, node.as_str(), "", cli).await?;
+        moved.extend(status.volumes.iter().cloned());
+        follow_move(status, cli).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
+    for used in read_volume_uses(node, cli).await? {
+        let effect = if used.sticky { "stops, and cannot run on another node" } else { "starts on another node without that data" };
+        warn(&format!("WARNING: volume {} stays on {}: {} {effect}", used.volume, used.node, used.slot_name()));
+    }
+    Ok(())
+}
+
+/// Docker lacks the endpoint.
+async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
+    Ok(cli.api.find(&format!("/swarm/volume-uses?node={node}")).await?.unwrap_or_default())
+}
 
 /// Succeeds only when the node has reported the end of all its tasks, so that a script may power the host off. SIGINT therefore keeps its
 /// default action.

@@ -28,6 +28,9 @@ pub(crate) enum NodeCommand {
     /// List tasks running on one or more nodes, defaults to current node
     #[command(override_usage = "[OPTIONS] [NODE...]")]
     Ps(PsArgs),
+    /// Move all tasks off a node, and wait until it runs none
+    #[command(override_usage = "[OPTIONS] NODE")]
+    Drain(drain::DrainArgs),
     /// Update a node
     #[command(override_usage = "[OPTIONS] NODE")]
     Update(update::UpdateArgs),
@@ -81,6 +84,7 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
         }
         NodeCommand::Inspect(args) => inspect(&args, invocation, cli).await,
         NodeCommand::Ps(args) => ps(&args, cli).await,
+        NodeCommand::Drain(args) => drain::drain(&args, invocation, cli).await,
         NodeCommand::Update(args) => update::update(&args, invocation, cli).await,
         NodeCommand::Rm(args) => rm(&args, invocation, cli).await,
         NodeCommand::Promote(args) => {

@@ -63,6 +63,9 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     if wait && !node.spec.get("Availability").and_then(Value::as_str).is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
         return Err("--wait requires --availability drain".into());
     }
+    if args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
+        super::drain::warn_of_volumes(node.id, cli).await?;
+    }
     write_node(&node, cli).await?;
     print_line(name)?;
     if wait { super::drain::wait_until_empty(node.id, name, cli).await } else { Ok(()) }

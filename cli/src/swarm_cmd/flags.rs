@@ -29,6 +29,9 @@ pub(crate) struct SpecFlags {
     /// Let a manager pull an image with a digest, and the others fetch it from that node ("on", "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) share_pulled_images: Option<bool>,
+    /// Keep the tasks of all services on the nodes that have their local volumes ("on", "off") (default "off")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) sticky_volumes: Option<bool>,
     /// Number of additional Raft snapshots to retain
     #[arg(long, value_name = "uint", value_parser = values::uint)]
     pub(crate) max_snapshots: Option<u64>,
@@ -73,6 +76,7 @@ impl SpecFlags {
         spec.remote_access = self.remote_access.or(spec.remote_access);
         spec.image_sharing = self.image_sharing.or(spec.image_sharing);
         spec.share_pulled_images = self.share_pulled_images.or(spec.share_pulled_images);
+        spec.sticky_volumes = self.sticky_volumes.or(spec.sticky_volumes);
         spec.raft.keep_old_snapshots = self.max_snapshots.or(spec.raft.keep_old_snapshots);
         spec.raft.snapshot_interval = self.snapshot_interval.unwrap_or(spec.raft.snapshot_interval);
         spec.ca_config.node_cert_expiry = self.cert_expiry.unwrap_or(spec.ca_config.node_cert_expiry);

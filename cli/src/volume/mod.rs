@@ -1,5 +1,8 @@
 //! The `volume` commands. Volumes belong to the engine of one host.
 
+pub(crate) mod moves;
+mod records;
+
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
@@ -36,6 +39,15 @@ pub(crate) enum VolumeCommand {
     /// List volumes
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListFlags),
+    /// Move a local volume and its tasks to another node
+    #[command(override_usage = "[OPTIONS] VOLUME NODE")]
+    Move(moves::MoveArgs),
+    /// Give up the data of a volume, so that its tasks start on an empty one
+    #[command(override_usage = "[OPTIONS] VOLUME")]
+    Forget(records::ForgetArgs),
+    /// Declare which node has the data of a volume, without copying it
+    #[command(override_usage = "[OPTIONS] VOLUME NODE")]
+    Adopt(records::AdoptArgs),
     /// Remove unused local volumes
     #[command(override_usage = "[OPTIONS]")]
     Prune {
@@ -90,6 +102,9 @@ struct VolumeList {
 
 pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
+        VolumeCommand::Move(args) => moves::run(&args, invocation, cli).await,
+        VolumeCommand::Forget(args) => records::forget(&args, invocation, cli).await,
+        VolumeCommand::Adopt(args) => records::adopt(&args, invocation, cli).await,
         VolumeCommand::Create(args) => create(&args, invocation, cli).await,
         VolumeCommand::Inspect { format, volumes } => {
             invocation.at_least_one_arg(&volumes)?;

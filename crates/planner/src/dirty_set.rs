@@ -28,6 +28,7 @@ pub(crate) struct DirtySet {
     pub(crate) attachments_due: Option<Timestamp>,
     pub(crate) networks_due: Option<Timestamp>,
     pub(crate) join_timeout_due: Option<Timestamp>,
+    pub(crate) volume_moves_due: Option<Timestamp>,
 }
 
 impl DirtySet {
@@ -62,7 +63,13 @@ impl DirtySet {
     /// Returns the time until the next timer expires.
     pub(crate) fn next_due(&self, now: Timestamp) -> Option<Duration> {
         let next = self.timers.first().map(|(at, ..)| *at);
-        next.into_iter().chain(self.attachments_due).chain(self.networks_due).chain(self.join_timeout_due).min().map(|at| at.since(now))
+        next.into_iter()
+            .chain(self.attachments_due)
+            .chain(self.networks_due)
+            .chain(self.join_timeout_due)
+            .chain(self.volume_moves_due)
+            .min()
+            .map(|at| at.since(now))
     }
 
     /// Removes and returns the first dirty service after `after`.

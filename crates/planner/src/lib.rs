@@ -23,6 +23,7 @@ mod planner;
 mod planning_pass;
 mod scheduler;
 mod sidecars;
+mod volumes;
 
 // Changes and queries for the API and the dispatcher.
 mod attachments;
@@ -33,6 +34,7 @@ mod revisions;
 mod schedule;
 mod service_status;
 mod task_reports;
+mod volume_moves;
 
 // Indexes and definitions that the stages share.
 mod accounting;
@@ -75,4 +77,11 @@ pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
+pub use volume_moves::{cancel_move, end_copy_pass, start_move};
+pub use volumes::commands::{VolumeError, adopt_volume, forget_volume};
+pub use volumes::mounts::{is_sticky, volume_users};
+pub use volumes::queries::{
+    UnresolvedVolume, awaits_volumes, check_sticky_spec, existing_volumes, move_status, volume_uses, volume_warning,
+};
+pub use volumes::upkeep::{UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search, volumes_to_search};
 pub use waiting::{SLOW_START, is_restart, is_slow_start, waiting_reason};

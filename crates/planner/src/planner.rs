@@ -7,7 +7,7 @@ use crate::{
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
     join_timeout::{is_unregistered, remove_overdue},
-    orchestrator::{orphans::evictions, reconcile_service},
+    orchestrator::{orphans::evictions, reconcile_service, volume_move::advance_moves},
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
     planning_pass::PlanningPass,
     predicates::is_drained,
@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{Change, Event, Key, Node, Object, Service, State, Task};
-use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp, Version};
+use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp, Version, volumes::has_local_data};
 
 /// Runs passes and caches what it derives from the state.
 ///
@@ -128,8 +128,11 @@ impl Planner {
                     let old = &old.api.spec;
                     let new = &new.api.spec;
                     self.dirty_set.all |= old.orchestration != new.orchestration || old.task_defaults != new.task_defaults;
+                    self.dirty_set.all |= old.sticky_volumes != new.sticky_volumes;
                 }
                 (Key::Cluster, ..) => self.dirty_set.all = true,
+                (Key::VolumeMove(_), ..) => self.dirty_set.all = true,
+                (Key::Volume(_), old, new) => self.observe_volume(old.as_ref(), new.as_ref(), state),
                 // Secrets and configs do not affect placement.
                 (
                     Key::Secret(_)
@@ -194,6 +197,7 @@ impl Planner {
             PlanningPass::new(state, now, &self.drained, &self.templates, &self.views, loads, dirty_set, ids, evicted, &self.swappable);
         pass.leader_since = self.leader_since;
         pass.allocations.quarantined = self.quarantine.unstored_lists(state, now);
+        advance_moves(&mut pass);
         let mut progress = Progress::Complete;
         let mut reconciled = BTreeSet::new();
         let mut services = ServiceQueue::default();
@@ -290,6 +294,10 @@ impl Planner {
 
     fn observe_service(&mut self, id: ServiceId, old: Option<&Arc<Service>>, new: Option<&Arc<Service>>) {
         set_membership(&mut self.globals, id, new.is_some_and(|s| is_global(s)));
+        if [old, new].into_iter().flatten().any(|service| has_local_data(&service.current.spec.task_template)) {
+            // The service may bind another one that shares a volume.
+            self.loads.set_changed();
+        }
         if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
             // Another service may wait for a released port or address.
             self.loads.set_changed();
@@ -322,6 +330,18 @@ impl Planner {
         }
         for service in &self.globals {
             self.dirty_set.mark_slot(*service, SlotKey::Node(id));
+        }
+    }
+
+    /// A pending task may wait for the record. An assigned task must record a copy again that the operator has dropped.
+    fn observe_volume(&mut self, old: Option<&Object>, new: Option<&Object>, state: &State) {
+        self.loads.set_changed();
+        let Some(Object::Volume(old)) = old else { return };
+        let is_dropped = |node: &&NodeId| !matches!(new, Some(Object::Volume(new)) if new.copies.contains_key(node));
+        for task in old.copies.keys().filter(is_dropped).flat_map(|node| state.tasks_of_node(*node)) {
+            if let Some(service) = task.service_id {
+                self.dirty_set.mark_slot(service, SlotKey::of(task));
+            }
         }
     }
 

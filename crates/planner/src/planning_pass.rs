@@ -10,6 +10,7 @@ use crate::{
     revisions::record_revision,
     slots::{ServiceView, SlotKey},
     template::{Template, Templates},
+    volumes::records::VolumeRecords,
 };
 use smallvec::SmallVec;
 use std::{
@@ -59,6 +60,9 @@ pub(crate) struct PlanningPass<'a> {
     /// The unschedulable tasks that fit once all their predecessors stop together.
     pub(crate) swappable: &'a BTreeSet<TaskId>,
     pub(crate) allocations: Allocations,
+    pub(crate) volumes: VolumeRecords<'a>,
+    /// The slots whose tasks a move of volumes replaces.
+    pub(crate) moving_slots: BTreeSet<(ServiceId, SlotKey)>,
     services: BTreeMap<ServiceId, Arc<Service>>,
     slots: BTreeMap<ServiceId, BTreeMap<SlotKey, SlotDrafts>>,
     /// The slots whose new tasks carry a failure history.
@@ -94,6 +98,8 @@ impl<'a> PlanningPass<'a> {
             evicted,
             swappable,
             allocations,
+            volumes: VolumeRecords::new(state),
+            moving_slots: BTreeSet::new(),
             services,
             slots,
             failing,
@@ -220,6 +226,8 @@ impl<'a> PlanningPass<'a> {
     /// Returns the changes in order and restores the loads. Changed slots and services stay dirty, in case the batch fails.
     pub(crate) fn finish(self) -> Vec<Change> {
         let mut changes = network_changes(self.state, &self.allocations);
+        // A plan that is stored in parts must not assign a task before its record.
+        changes.extend(self.volumes.changes());
         changes.reserve(self.changes);
         let services: BTreeSet<ServiceId> = self.services.keys().chain(self.slots.keys()).copied().collect();
         for id in services {

@@ -3,6 +3,7 @@
 use crate::{
     predicates::{ended_by_itself, is_desired, is_unschedulable},
     scheduler::filters::Filter,
+    volumes::binding::REASON_PREFIX,
 };
 use std::time::Duration;
 use swarm_state::Task;
@@ -22,6 +23,7 @@ pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
 pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
     let state = task.status.state;
     (is_desired(task) && state < TaskState::Running).then(|| match () {
+        () if is_unschedulable(task) && task.status.err.starts_with(REASON_PREFIX) => "volume",
         // Only the allocator and the scheduler keep a task pending.
         () if is_unschedulable(task) => Filter::first_in_explanation(&task.status.err).map_or("network", Filter::label),
         () if state < TaskState::Assigned => "scheduling",

@@ -124,6 +124,8 @@ mod tests {
             attachments: vec![],
             generic_resources: vec![],
             restriction: None,
+            existing_volumes: Vec::new(),
+            awaits_volumes: false,
         }
     }
 

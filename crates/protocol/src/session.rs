@@ -290,4 +290,10 @@ pub struct AssignedTask {
     /// Set if the task's stack is restricted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restriction: Option<Arc<crate::restriction::Restriction>>,
+    /// The volumes that hold data on this node. The agent rejects the task if one is missing, because the engine would create it empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub existing_volumes: Vec<String>,
+    /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_volumes: bool,
 }

@@ -160,6 +160,8 @@ impl State {
             | Object::BrowserSession(_)
             | Object::Stack(_)
             | Object::StackRevision(_)
+            | Object::Volume(_)
+            | Object::VolumeMove(_)
             | Object::AuditRecord(_) => Ok(()),
         }
     }
@@ -219,6 +221,8 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::Stack(stack) => Arc::make_mut(stack).version = version,
         Object::StackRevision(revision) => Arc::make_mut(revision).version = version,
+        Object::Volume(volume) => Arc::make_mut(volume).version = version,
+        Object::VolumeMove(volume_move) => Arc::make_mut(volume_move).version = version,
         Object::BrowserSession(session) => Arc::make_mut(session).version = version,
         Object::User(user) => Arc::make_mut(user).api.version = version,
         Object::Spec(_) | Object::ServiceHistory(_) | Object::AuditRecord(_) => {}

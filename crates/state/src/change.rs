@@ -1,13 +1,14 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
 use crate::{
-    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, Service, ServiceHistory, Stack, StackRevision, Task, User,
+    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, Service, ServiceHistory, Stack, StackRevision, Task, User, Volume,
+    VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
     Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId, PortProtocol, Release, Secret, SecretId,
-    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version,
+    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version, VolumeId, VolumeMoveId,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -60,6 +61,8 @@ pub enum Object {
     StackPolicy(Arc<StackPolicy>),
     Stack(Arc<Stack>),
     StackRevision(Arc<StackRevision>),
+    Volume(Arc<Volume>),
+    VolumeMove(Arc<VolumeMove>),
     /// Can only be created. Applying sets its sequence number.
     AuditRecord(Arc<AuditRecord>),
 }
@@ -83,6 +86,8 @@ pub enum Key {
     StackPolicy(StackPolicyId),
     Stack(StackId),
     StackRevision(StackRevisionId),
+    Volume(VolumeId),
+    VolumeMove(VolumeMoveId),
     /// The next record of the audit log. It never exists, so records never conflict.
     AuditRecord,
 }
@@ -104,6 +109,7 @@ pub enum Table {
     BrowserSessions,
     PayloadVersions,
     Stacks,
+    Volumes,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -160,6 +166,8 @@ impl Object {
             Self::StackPolicy(p) => Key::StackPolicy(p.id),
             Self::Stack(s) => Key::Stack(s.id),
             Self::StackRevision(r) => Key::StackRevision(r.id),
+            Self::Volume(v) => Key::Volume(v.id),
+            Self::VolumeMove(v) => Key::VolumeMove(v.id),
             Self::AuditRecord(_) => Key::AuditRecord,
         }
     }
@@ -182,6 +190,8 @@ impl Object {
             Self::StackPolicy(p) => p.version,
             Self::Stack(s) => s.version,
             Self::StackRevision(r) => r.version,
+            Self::Volume(v) => v.version,
+            Self::VolumeMove(v) => v.version,
         }
     }
 
@@ -231,6 +241,7 @@ impl Key {
             Self::BrowserSession(_) => Table::BrowserSessions,
             Self::StackPolicy(_) => Table::StackPolicies,
             Self::Stack(_) | Self::StackRevision(_) => Table::Stacks,
+            Self::Volume(_) | Self::VolumeMove(_) => Table::Volumes,
             Self::AuditRecord => Table::AuditLog,
         }
     }
@@ -254,6 +265,7 @@ impl Table {
             | Self::BrowserSessions
             | Self::StackPolicies
             | Self::Stacks
+            | Self::Volumes
             | Self::AuditLog => Release::FIRST,
         }
     }

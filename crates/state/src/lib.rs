@@ -33,6 +33,7 @@ mod stacks;
 pub mod tables;
 mod task_table;
 pub mod view;
+mod volumes;
 
 pub use access::{AccessTables, BrowserSession, SessionIssuer, SessionStage, User};
 pub use apply::{ApplyOutcome, Event};
@@ -49,3 +50,4 @@ pub use service_history::{ServiceHistory, ServiceRevision};
 pub use stacks::*;
 pub use tables::State;
 pub use task_table::TaskClass;
+pub use volumes::{CopyState, Volume, VolumeCopy, VolumeMove, VolumeTables};

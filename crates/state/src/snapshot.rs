@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{AccessTables, NewerState, Object, StackTables, State};
+use crate::{AccessTables, NewerState, Object, StackTables, State, VolumeTables};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -55,6 +55,7 @@ impl State {
             certificates,
             access: AccessTables { users, sessions, policies, audit_log, stack_objects: _ },
             stacks: StackTables { stacks, revisions },
+            volumes: VolumeTables { volumes, moves },
             specs,
             networks,
             nodes,
@@ -79,6 +80,8 @@ impl State {
             Section::new(policies.len(), policies.values(), Object::StackPolicy),
             Section::new(stacks.len(), stacks.values(), Object::Stack),
             Section::new(revisions.len(), revisions.values(), Object::StackRevision),
+            Section::new(volumes.len(), volumes.values(), Object::Volume),
+            Section::new(moves.len(), moves.values(), Object::VolumeMove),
             Section::new(records.len(), records.into_iter(), Object::AuditRecord),
             Section::new(specs.len(), specs.values(), Object::Spec),
             Section::new(networks.len(), networks.values(), Object::Network),

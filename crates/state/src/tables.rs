@@ -4,7 +4,7 @@
 
 use crate::{
     AccessTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task, TaskClass,
-    VersionContent, claims, named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
+    VersionContent, VolumeTables, claims, named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
@@ -36,6 +36,7 @@ pub struct State {
     pub(crate) certificates: NamedTable<Certificate>,
     pub(crate) access: AccessTables,
     pub(crate) stacks: StackTables,
+    pub(crate) volumes: VolumeTables,
     /// The holder of each ingress port.
     pub(crate) ports: OrdMap<(PortProtocol, u32), ServiceId>,
     /// The holder of each allocated address.
@@ -318,6 +319,11 @@ impl State {
         &self.stacks
     }
 
+    #[must_use]
+    pub fn volumes(&self) -> &VolumeTables {
+        &self.volumes
+    }
+
     /// Returns the services, networks, secrets and configs of a stack, including removed networks.
     pub fn stack_objects(&self, stack: &str) -> impl Iterator<Item = Object> {
         self.access.stack_keys(stack).filter_map(|key| self.get(key)).filter(move |object| object.stack() == Some(stack))
@@ -351,6 +357,8 @@ impl State {
             Key::StackPolicy(id) => self.access.policies.get(&id).cloned().map(Object::StackPolicy),
             Key::Stack(id) => self.stacks.stacks.get(&id).cloned().map(Object::Stack),
             Key::StackRevision(id) => self.stacks.revisions.get(&id).cloned().map(Object::StackRevision),
+            Key::Volume(id) => self.volumes.volumes.get(&id).cloned().map(Object::Volume),
+            Key::VolumeMove(id) => self.volumes.moves.get(&id).cloned().map(Object::VolumeMove),
             Key::AuditRecord => None,
         }
     }
@@ -389,6 +397,8 @@ impl State {
             Object::StackPolicy(new) => self.access.policies.insert(new).map(Object::StackPolicy),
             Object::Stack(new) => self.stacks.stacks.insert(new.id, new).map(Object::Stack),
             Object::StackRevision(new) => self.stacks.revisions.insert(new.id, new).map(Object::StackRevision),
+            Object::Volume(new) => self.volumes.volumes.insert(new.id, new).map(Object::Volume),
+            Object::VolumeMove(new) => self.volumes.moves.insert(new.id, new).map(Object::VolumeMove),
             Object::AuditRecord(new) => {
                 self.access.audit_log.append(new);
                 None
@@ -451,6 +461,8 @@ impl State {
             Key::StackPolicy(id) => self.access.policies.remove(&id).map(Object::StackPolicy),
             Key::Stack(id) => self.stacks.stacks.remove(&id).map(Object::Stack),
             Key::StackRevision(id) => self.stacks.revisions.remove(&id).map(Object::StackRevision),
+            Key::Volume(id) => self.volumes.volumes.remove(&id).map(Object::Volume),
+            Key::VolumeMove(id) => self.volumes.moves.remove(&id).map(Object::VolumeMove),
             Key::AuditRecord => None,
             Key::ServiceHistory(id) => self.service_histories.remove(&id).map(Object::ServiceHistory),
             Key::Service(id) => {

@@ -131,6 +131,10 @@ id!(/// A stack that the leader deploys.
     StackId);
 id!(/// The specs of one revision of a stack.
     StackRevisionId);
+id!(/// The record of the local volumes with one name.
+    VolumeId);
+id!(/// One move of volumes between two nodes.
+    VolumeMoveId);
 id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.

@@ -38,6 +38,7 @@ pub use diagnosis::*;
 pub use extensions::placement;
 pub use extensions::schedule;
 pub use extensions::sidecar;
+pub use extensions::volumes;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL};
 pub use ids::*;
 pub use mount::*;

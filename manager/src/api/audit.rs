@@ -99,7 +99,7 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     }
     // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
     let rank = |change: &&mut Change| match change.key() {
-        Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) => 0,
+        Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) | Key::Volume(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_)
         | Key::Spec(_)
@@ -109,6 +109,7 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
         | Key::BrowserSession(_)
         | Key::Stack(_)
         | Key::StackRevision(_)
+        | Key::VolumeMove(_)
         | Key::AuditRecord => 2,
     };
     let has_record = changes.iter().any(|change| change.key() == Key::AuditRecord);
@@ -179,6 +180,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
             return (&user.api.name, stacks.first().filter(|_| stacks.len() == 1).map(String::as_str));
         }
         Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
+        Object::Volume(volume) => return (&volume.name, Some(&volume.stack)),
         Object::Cluster(_)
         | Object::Task(_)
         | Object::Spec(_)
@@ -188,6 +190,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::BrowserSession(_)
         | Object::Stack(_)
         | Object::StackRevision(_)
+        | Object::VolumeMove(_)
         | Object::AuditRecord(_) => "",
     };
     (name, object.stack())

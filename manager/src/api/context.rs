@@ -8,6 +8,7 @@ use crate::{
     node_reports::{FindingsCache, UsageCache},
     node_streams::NodeStreams,
     store::Store,
+    volume_loop::MoveProgress,
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;
@@ -63,6 +64,7 @@ pub struct Context {
     pub(super) summarizer: Arc<Summarizer>,
     pub(super) events: EventLog,
     pub(super) logs: Logs,
+    pub(crate) move_progress: MoveProgress,
     pub(crate) usage: UsageCache,
     pub(super) findings: Arc<FindingsCache>,
     pub(super) node_access: Option<NodeAccess>,
@@ -92,6 +94,7 @@ impl Context {
             summarizer: Arc::default(),
             events,
             logs,
+            move_progress: MoveProgress::default(),
             usage: UsageCache::default(),
             findings,
             node_access: None,

@@ -12,7 +12,7 @@ use super::{
     schedules,
     stacks::{convert, deploy, history as stack_history, plan},
     status::ApiResult,
-    summaries,
+    summaries, volume_records,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
@@ -40,6 +40,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("POST", "/swarm/backup/saved", "backup.saved", Cluster, Write(|c, r| backup::record_saved(c, r).boxed())),
     endpoint("GET", "/swarm/audit", "audit.list", Audit, Read(audit::list)),
     endpoint("POST", AUDIT_RECORDS_PATH, "audit.append", Cluster, Write(|c, r| audit::append(c, r).boxed())),
+    endpoint("GET", "/swarm/volume-uses", "volume.uses", Right::Read, Read(volume_records::list_uses)),
+    endpoint("GET", "/swarm/volume-moves", "volume.moves", Cluster, LeaderRead(volume_records::list_moves)),
+    endpoint("POST", "/swarm/volumes/{id}/move", "volume.move", Cluster, Write(|c, r| volume_records::start(c, r).boxed())),
+    endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Cluster, Write(|c, r| volume_records::cancel(c, r).boxed())),
+    endpoint("POST", "/swarm/volumes/{id}/forget", "volume.forget", Cluster, Write(|c, r| volume_records::forget(c, r).boxed())),
+    endpoint("POST", "/swarm/volumes/{id}/adopt", "volume.adopt", Cluster, Write(|c, r| volume_records::adopt(c, r).boxed())),
     endpoint("GET", "/swarm/users", "user.list", Users, Read(users::list)),
     endpoint("GET", "/swarm/users/{id}", "user.inspect", Users, Read(users::inspect)),
     endpoint("POST", "/swarm/users/create", "user.create", Users, Write(|c, r| users::create(c, r).boxed())),
@@ -275,7 +281,11 @@ mod tests {
         for endpoint @ Endpoint { method, path, handler, .. } in ENDPOINTS {
             let changes_no_state = endpoint.is_preview() || ["/swarm/backup", "/swarm/renew-expired"].contains(path);
             assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
-            assert_eq!(matches!(handler, LeaderRead(_)), *method == "GET" && path.starts_with("/nodes"), "{method} {path}");
+            assert_eq!(
+                matches!(handler, LeaderRead(_)),
+                *method == "GET" && (path.starts_with("/nodes") || *path == "/swarm/volume-moves"),
+                "{method} {path}"
+            );
         }
     }
 }

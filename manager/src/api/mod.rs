@@ -24,6 +24,7 @@ mod handlers;
 mod json_chunks;
 mod stacks;
 mod summaries;
+mod volume_records;
 
 mod admission;
 mod audit;

@@ -172,6 +172,10 @@ pub enum ApiError {
     #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
     AccountWithoutStack,
     #[error(transparent)]
+    Volume(#[from] swarm_planner::VolumeError),
+    #[error(transparent)]
+    UnresolvedVolume(#[from] swarm_planner::UnresolvedVolume),
+    #[error(transparent)]
     Canary(#[from] swarm_planner::CanaryError),
     #[error(transparent)]
     Sidecar(#[from] swarm_planner::SidecarError),
@@ -354,6 +358,8 @@ impl ApiError {
             Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),
+            Self::Volume(swarm_planner::VolumeError::Unknown(_)) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::Volume(_) | Self::UnresolvedVolume(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::NodeResponse | Self::NodeLost => WireFormat::Plain(StatusCode::BAD_GATEWAY),
             Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
             Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),

@@ -2,6 +2,7 @@
 
 pub(super) mod schedule;
 mod sidecar;
+mod volumes;
 
 use crate::cli::Cli;
 use crate::error::CliResult;
@@ -14,6 +15,8 @@ pub(crate) struct ExtensionFlags {
     sidecar: sidecar::SidecarFlags,
     #[command(flatten)]
     pub(super) schedule: schedule::ScheduleFlags,
+    #[command(flatten)]
+    volumes: volumes::VolumeFlags,
 }
 
 impl ExtensionFlags {
@@ -21,6 +24,7 @@ impl ExtensionFlags {
     pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
         self.sidecar.merge(&mut spec.labels);
         self.schedule.merge(&mut spec.labels);
+        self.volumes.merge(spec);
         Ok(())
     }
 }
@@ -31,6 +35,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     text.extend(sidecar::describe(service));
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
     text.push_str(&schedule::describe(service, cli).await?);
+    text.push_str(&volumes::describe(service, cli).await?);
     Ok(text)
 }
 

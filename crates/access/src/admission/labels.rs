@@ -40,6 +40,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
+            (swarm_types::volumes::STICKY_LABEL, LabelOwner::Service) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.

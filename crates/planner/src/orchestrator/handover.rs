@@ -94,12 +94,15 @@ fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let Some(template) = pass.planning.template(task.spec) else { return false };
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let loads = &*pass.planning.loads;
-    loads.nodes().any(|(node, _)| task.node_id.is_none_or(|own| own == node) && request.check(node, loads).is_ok())
+    let binding = pass.planning.volumes.binding(task, pass.planning.templates);
+    loads.nodes().any(|(node, _)| binding.allows(node) && task.node_id.is_none_or(|own| own == node) && request.check(node, loads).is_ok())
 }
 
 /// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a swap.
 fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
-    if task.status.state >= TaskState::Ready || is_unschedulable(task) && pass.planning.swappable.contains(&task.id) {
+    if task.status.state >= TaskState::Ready
+        || is_unschedulable(task) && pass.planning.swappable.contains(&task.id) && has_volumes_at(pass, task, old)
+    {
         return true;
     }
     fits_in_place_of(pass, task, old)
@@ -119,7 +122,16 @@ fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> 
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let templates = pass.planning.templates;
     let sidecars = sidecar_tasks(pass.planning, old);
-    pass.planning.loads.without(sidecars.iter().map(|task| &**task).chain([old]), templates, |loads| request.check(node, loads).is_ok())
+    has_volumes_at(pass, task, old)
+        && pass
+            .planning
+            .loads
+            .without(sidecars.iter().map(|task| &**task).chain([old]), templates, |loads| request.check(node, loads).is_ok())
+}
+
+/// Whether the volumes of `task` allow the node of `old`.
+fn has_volumes_at(pass: &ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
+    old.node_id.is_some_and(|node| pass.planning.volumes.binding(task, pass.planning.templates).allows(node))
 }
 
 /// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the slots that the parallelism allows to be

@@ -19,11 +19,13 @@ mod service_pass;
 mod steady_state;
 mod update_settings;
 mod updater;
+pub(crate) mod volume_move;
 
 use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, slots::SlotKey};
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
+use swarm_types::volumes::local_volume_sources;
 
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
 pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
@@ -31,6 +33,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     let mode = &service.current.spec.mode;
     let is_global = mode.global.is_some() || mode.global_job.is_some();
     let mut pass = ServicePass::new(planning, id, is_global);
+    record_volumes(&mut pass, dirty);
     if let Some(schedule) = &pass.service().schedule {
         return scheduled_job::reconcile_scheduled_job(&mut pass, schedule);
     }
@@ -41,6 +44,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     keys.extend(drain::slots_to_move(&pass));
     keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));
     keys.extend(pass.view.into_iter().flat_map(|view| view.canaries()));
+    keys.retain(|key| !pass.planning.moving_slots.contains(&(id, *key)));
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
     canary::stop_surplus(&mut pass);
@@ -62,6 +66,20 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     }
     let reaped = keys.into_iter().map(|key| reaper::reap(&mut pass, key)).max();
     scaled.max(updated).max(reaped.unwrap_or(Progress::Complete))
+}
+
+/// Runs before the pass stops a task, so that its successor finds the record.
+fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
+    if pass.service().active_specs().all(|stored| local_volume_sources(&stored.spec.task_template).next().is_none()) {
+        return;
+    }
+    for key in pass.dirty_keys(dirty) {
+        let tasks = pass.tasks(key);
+        if pass.planning.volumes.record_slot(&tasks, pass.planning.now) {
+            // The batch may fail.
+            pass.planning.dirty_set.mark_slot(pass.id, key);
+        }
+    }
 }
 
 /// Ends the lost tasks of these slots and counts the failures of a running update. Returns the slots to reconcile, or `None` if the pass is

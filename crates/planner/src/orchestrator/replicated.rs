@@ -133,6 +133,10 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         ranked.push((rank, key));
     }
     ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
+    if pass.planning.volumes.binds_service(&pass.service()) {
+        // A service that is created again has the slots from 1, and must find the data that was in use last.
+        ranked.sort_by_key(|(_, key)| *key);
+    }
     let kept = usize::try_from(desired).unwrap_or(usize::MAX).min(ranked.len());
     // Removes from the end, so that the next pass finds the same order if this one becomes full.
     for (_, key) in ranked.split_off(kept).into_iter().rev() {

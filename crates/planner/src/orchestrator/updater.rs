@@ -288,6 +288,9 @@ fn inspect_slot(pass: &ServicePass<'_, '_>, key: SlotKey, service: &Service, set
         deadline: None,
         progressed_at: None,
     };
+    if pass.planning.moving_slots.contains(&(pass.id, key)) {
+        return Some(SlotProgress { waiting: true, ..slot });
+    }
     let mut desired = 0;
     let mut outdated = 0;
     for task in tasks.iter() {

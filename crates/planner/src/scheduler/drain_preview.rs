@@ -1,13 +1,11 @@
 //! Predicts where the tasks of a node go in a drain, with the filters and the ranking of a pass.
 
-use super::{
-    NodeSource,
-    filters::{FilterFailures, PlacementRequest},
-};
+use super::{filters::PlacementRequest, volumes::choose_node};
 use crate::{
     accounting::loads::Loads,
     predicates::{is_draining, is_live},
     template::Templates,
+    volumes::{binding::Binding, records::VolumeRecords},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,10 +51,14 @@ fn place_successor(state: &State, task: &Task, templates: &Templates, loads: &mu
     }
     let spec = service.spec_for(task).template;
     let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
-    let mut failures = FilterFailures::default();
-    loads.sort();
-    let Some((node, generic)) = NodeSource::new(&request, loads, BTreeSet::new()).next(&request, loads, &mut failures) else {
-        return Some(DrainOutcome::Waits(failures.explain()));
+    let records = VolumeRecords::new(state);
+    let binding = records.binding(&Task { node_id: None, spec, ..task.clone() }, templates);
+    if let Binding::Node { volume, .. } = &binding {
+        return Some(DrainOutcome::Waits(format!("volume {volume} is on this node")));
+    }
+    let (node, generic) = match choose_node(&records, binding, None, &request, loads, &BTreeSet::new()) {
+        Ok(choice) => choice,
+        Err(reason) => return Some(DrainOutcome::Waits(reason)),
     };
     let successor = Task { node_id: Some(node), spec, generic_resources: generic.into(), ..task.clone() };
     loads.replace(None, Some(&successor), templates);

@@ -3,6 +3,7 @@
 use super::sidecars::SidecarTemplates;
 use crate::accounting::loads::{Loads, NodeLoad};
 use crate::{predicates::is_ready, template::Template};
+use std::collections::BTreeSet;
 use swarm_state::{Node, State};
 use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, sidecar::is_sidecar};
 
@@ -32,6 +33,8 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) default_log_driver: Option<&'a str>,
     /// The drivers of the node-local networks.
     network_drivers: Vec<&'a str>,
+    /// The nodes that the volumes of the task rule out.
+    pub(super) excluded_nodes: BTreeSet<NodeId>,
 }
 
 impl<'a> PlacementRequest<'a> {
@@ -44,6 +47,7 @@ impl<'a> PlacementRequest<'a> {
             sidecars: SidecarTemplates::of(state, service),
             template,
             network_drivers,
+            excluded_nodes: BTreeSet::new(),
             default_log_driver: driver.filter(|name| !name.is_empty()),
         }
     }
@@ -61,7 +65,7 @@ impl<'a> PlacementRequest<'a> {
         if !self.has_plugins(node) {
             return Err(Filter::Plugin);
         }
-        if !self.template.fits(node) {
+        if !self.template.fits(node) || self.excluded_nodes.contains(&id) {
             return Err(Filter::Constraint);
         }
         if !runs_on(&self.template.platforms, &node.api.description.platform) {
@@ -165,7 +169,7 @@ impl Filter {
         }
     }
 
-    fn phrase(self) -> &'static str {
+    pub(super) fn phrase(self) -> &'static str {
         match self {
             Self::Ready => "not available for new tasks",
             Self::Resource => "insufficient resources",

@@ -11,6 +11,7 @@ mod sidecars;
 mod spread;
 pub(crate) mod standalone;
 pub(crate) mod swaps;
+pub(crate) mod volumes;
 
 use crate::{
     accounting::loads::Loads,
@@ -22,6 +23,7 @@ use crate::{
     sidecars::is_sidecar_service,
     slots::SlotKey,
     template::Template,
+    volumes::mounts::slot_volumes,
 };
 use filters::{FilterFailures, PlacementRequest};
 use rank::{NodeChoice, NodeQueue};
@@ -120,10 +122,13 @@ fn place_tasks(
     placement_failures: &mut Vec<PlacementFailure>,
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
+    let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
+    let has_volumes = !slot_volumes(pass.state, template.spec.id, 1).is_empty();
+    let tasks = if has_volumes { volumes::place_bound_tasks(pass, &request, tasks, &mut reasons) } else { tasks };
+    let to_record: Vec<_> = tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
     let (preset, mut free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());
     // A task that an update stops frees its node for its own successor, not for a slot that waited before.
     free.sort_by_key(|(_, task)| !task.by_update);
-    let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     for (key, task) in preset {
         let Some(node) = task.node_id else { continue };
         match request.check(node, pass.loads) {
@@ -153,6 +158,7 @@ fn place_tasks(
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
     }
+    to_record.into_iter().for_each(|(key, task)| volumes::record_placement(pass, service, key, task));
     placement_failures.extend(reasons.into_iter().map(|(reason, tasks)| PlacementFailure { service, tasks, reason }));
 }
 

@@ -387,7 +387,7 @@ impl World {
     }
 
     fn render(&self, changes: &[Change]) -> String {
-        changes.iter().map(|change| self.render_change(change) + "\n").collect()
+        changes.iter().filter(|change| !matches!(change.key(), Key::Volume(_))).map(|change| self.render_change(change) + "\n").collect()
     }
 
     fn render_change(&self, change: &Change) -> String {

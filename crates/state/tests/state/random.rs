@@ -6,7 +6,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::{Certificate, Change, Key, Network, Object, Stack, StackDeployment, StackRevision, State, StoredSpec, Task};
+use swarm_state::{
+    Certificate, Change, Key, Network, Object, Stack, StackDeployment, StackRevision, State, StoredSpec, Task, Volume, VolumeMove,
+};
 use swarm_types::{Actor, Config, NetworkSpec, NodeId, Secret, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version};
 
 /// Describes one change. There are few objects, so changes often collide. Some values of `fault` produce an invalid change.
@@ -19,14 +21,13 @@ struct ChangeSeed {
 }
 
 fn seed() -> impl Strategy<Value = ChangeSeed> {
-    (0_u8..18, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
+    (0_u8..20, 1_u8..5, any::<u8>(), 0_u8..16).prop_map(|(kind, which, detail, fault)| ChangeSeed { kind, which, detail, fault })
 }
 
 const NAMES: [&str; 4] = ["web", "Web", "db", "api"];
 
-fn change(state: &State, seed: ChangeSeed) -> Change {
-    let ChangeSeed { kind, which, detail, fault } = seed;
-    let key = match kind {
+fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
+    match kind {
         0 | 1 => Key::Node(id(which)),
         2 | 3 => Key::Service(id(which)),
         4..=6 => Key::Task(id(which)),
@@ -42,8 +43,15 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         14 => Key::AuditRecord,
         16 => Key::Stack(Stack::id_of(NAMES[usize::from(which % 4)])),
         17 => Key::StackRevision(swarm_types::StackRevisionId::from_random([which; 16])),
+        18 => Key::Volume(Volume::id_of(NAMES[usize::from(which % 4)])),
+        19 => Key::VolumeMove(swarm_types::VolumeMoveId::from_random([which; 16])),
         _ => Key::Cluster,
-    };
+    }
+}
+
+fn change(state: &State, seed: ChangeSeed) -> Change {
+    let ChangeSeed { which, detail, fault, .. } = seed;
+    let key = key_of(seed);
     let version = if fault == 0 { Version { index: u64::from(detail) } } else { version_of(state, key) };
     if detail % 5 == 0 {
         return Change::Delete { replaces: version, key };
@@ -103,6 +111,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             payload_versions: BTreeMap::new(),
             source: None,
         })),
+        Key::Volume(_) => Object::Volume(Arc::new(Volume::new(NAMES[usize::from(which % 4)]))),
+        Key::VolumeMove(id) => Object::VolumeMove(Arc::new(volume_move(id, detail))),
         Key::AuditRecord | Key::User(_) | Key::ServiceHistory(_) | Key::BrowserSession(_) => Object::AuditRecord(Arc::default()),
         Key::Cluster => {
             let mut cluster = cluster();
@@ -111,6 +121,21 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         }
     };
     Change::Put { replaces: if matches!(key, Key::Spec(_)) { Version::default() } else { version }, object }
+}
+
+fn volume_move(move_id: swarm_types::VolumeMoveId, detail: u8) -> VolumeMove {
+    VolumeMove {
+        id: move_id,
+        version: Version::default(),
+        attempt: detail.into(),
+        volumes: ["db".to_owned()].into(),
+        source: id(1),
+        target: id(2),
+        phase: Default::default(),
+        phase_since: Timestamp::default(),
+        error: String::new(),
+        started_at: Timestamp::default(),
+    }
 }
 
 fn stack(name: &str, detail: u8) -> Stack {
@@ -262,6 +287,7 @@ proptest! {
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
         let objects = objects + state.certificates().count() + state.payload_versions().count() + state.access().policies().count();
         let objects = objects + state.stacks().iter().count() + state.stacks().revisions().count();
+let objects = objects + state.volumes().iter().len() + state.volumes().moves().count();
         prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }
 

@@ -9,7 +9,7 @@ use std::{
 use swarm_access::View;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
 use swarm_state::{Node, Task};
-use swarm_types::{MountType, NodeId, SharedSpec};
+use swarm_types::{MountType, NodeId, SharedSpec, volumes::expand_source};
 
 #[derive(Debug, Clone, Default)]
 pub struct ClusterVolumes {
@@ -77,26 +77,16 @@ fn describe_volume(view: &View, node: &Node, volume: &NamedVolume) -> VolumeRow 
 }
 
 fn mounts(task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {
+    let value_of = |field: &str| match field {
+        ".Service.ID" => Some(task.service_id?.to_string()),
+        ".Service.Name" => Some(spec.service_name.clone()),
+        ".Task.ID" => Some(task.id.to_string()),
+        ".Task.Name" => Some(task.full_name(spec)),
+        ".Task.Slot" if task.slot > 0 => Some(task.slot.to_string()),
+        ".Task.Slot" | ".Node.ID" => Some(node.id().to_string()),
+        ".Node.Hostname" => Some(node_name(node).to_owned()),
+        _ => None,
+    };
     let mut mounts = spec.template.container_spec.iter().flat_map(|container| &container.mounts);
-    mounts.any(|mount| mount.kind == MountType::Volume && matches_source(&mount.source, volume, task, spec, node) == Some(true))
-}
-
-/// Expands plain fields such as `{{.Task.Slot}}`. Returns `None` for any other template, whose cost its author controls.
-fn matches_source(mut source: &str, mut volume: &str, task: &Task, spec: &SharedSpec, node: &Node) -> Option<bool> {
-    while let Some((literal, rest)) = source.split_once("{{") {
-        let (field, rest) = rest.split_once("}}")?;
-        let value = match field.trim() {
-            ".Service.ID" => task.service_id?.to_string(),
-            ".Service.Name" => spec.service_name.clone(),
-            ".Task.ID" => task.id.to_string(),
-            ".Task.Name" => task.full_name(spec),
-            ".Task.Slot" if task.slot > 0 => task.slot.to_string(),
-            ".Task.Slot" | ".Node.ID" => node.id().to_string(),
-            ".Node.Hostname" => node_name(node).to_owned(),
-            _ => return None,
-        };
-        volume = volume.strip_prefix(literal)?.strip_prefix(&value)?;
-        source = rest;
-    }
-    Some(source == volume)
+    mounts.any(|mount| mount.kind == MountType::Volume && expand_source(&mount.source, value_of).is_some_and(|name| name == volume))
 }

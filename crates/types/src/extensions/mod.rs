@@ -4,6 +4,7 @@
 
 pub mod placement;
 pub mod sidecar;
+pub mod volumes;
 
 pub mod schedule;
 
@@ -101,6 +102,12 @@ const LABELS: &[Label] = &[
         parse: |extensions, value| value.parse().ok().map(|is_suspended| extensions.schedule.is_suspended = is_suspended),
     },
     Label { name: PIN_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: volumes::STICKY_LABEL,
+        since: Release::FIRST,
+        expected: "true or false",
+        parse: |_, value| value.parse::<bool>().ok().map(drop),
+    },
     Label {
         name: RELOAD_LABEL,
         since: Release::FIRST,

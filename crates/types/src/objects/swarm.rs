@@ -70,6 +70,9 @@ pub struct SwarmSpec {
     /// this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share_pulled_images: Option<bool>,
+    /// The default of the label `swarm.volume.sticky`; `None` is off. An update without this field keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sticky_volumes: Option<bool>,
     /// `None` is off. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Box<crate::ProxySpec>>,

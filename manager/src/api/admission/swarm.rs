@@ -97,6 +97,7 @@ impl StatefulSteps for UpdateSwarm {
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
+        spec.sticky_volumes = spec.sticky_volumes.or(cluster.api.spec.sticky_volumes);
         spec.proxy = spec.proxy.or(cluster.api.spec.proxy.take());
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);

@@ -167,6 +167,7 @@ impl DryRun<'_> {
             let spec = &service.current.spec;
             changes.extend(describe_service(&before.state, after, service));
             images.extend(spec.task_template.container_spec.as_ref().map(|container| (spec.name.clone(), container.image.clone())));
+            own_warnings.extend(swarm_planner::volume_warning(state, spec).map(|warning| (service.id, warning)));
             own_warnings.extend(ineffective::service_warnings(state, spec).into_iter().map(|warning| (service.id, warning)));
         }
         let mut removals: Vec<_> = pruned.iter().filter_map(|id| Some(describe_removal(state, state.service(*id)?))).collect();

@@ -119,6 +119,8 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             | Key::BrowserSession(_)
             | Key::Stack(_)
             | Key::StackRevision(_)
+            | Key::Volume(_)
+            | Key::VolumeMove(_)
             | Key::AuditRecord => {}
             Key::Service(_) | Key::Spec(_) | Key::StackPolicy(_) => {}
         }

@@ -256,6 +256,8 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         attachments: networks::attachments(state, task),
         generic_resources: task.generic_resources.to_vec(),
         restriction: task_restriction(state, task),
+        existing_volumes: swarm_planner::existing_volumes(state, task),
+        awaits_volumes: swarm_planner::awaits_volumes(state, task),
     }
 }
 

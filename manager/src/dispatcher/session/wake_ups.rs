@@ -100,7 +100,7 @@ fn is_bulk_entry(events: &[Event]) -> bool {
     for event in events {
         match event.new.as_ref().or(event.old.as_ref()) {
             Some(Object::Task(task)) => *task_counts.entry(task.service_id).or_insert(0) += 1,
-            Some(Object::Service(_) | Object::Spec(_)) => {}
+            Some(Object::Service(_) | Object::Spec(_) | Object::Volume(_)) => {}
             _ => return false,
         }
     }

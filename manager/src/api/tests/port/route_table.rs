@@ -33,6 +33,12 @@ const EXPECTATIONS: &str = "
     POST /swarm/backup/saved root 200 403
     GET /swarm/audit admin 200 200
     POST /swarm/audit/records none 403 403
+    GET /swarm/volume-uses viewer 200 200
+    GET /swarm/volume-moves root 200 403
+    POST /swarm/volumes/{id}/move root 404 403
+    POST /swarm/volumes/{id}/cancel-move root 400 403
+    POST /swarm/volumes/{id}/forget root 404 403
+    POST /swarm/volumes/{id}/adopt root 400 403
     GET /swarm/users admin 200 200
     GET /swarm/users/{id} admin 200 404
     POST /swarm/users/create admin 201 403

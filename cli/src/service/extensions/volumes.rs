@@ -1,0 +1,31 @@
+//! The flag and the description of sticky volumes.
+
+use super::merge_label;
+use crate::cli::Cli;
+use crate::error::CliResult;
+use swarm_types::volumes::{STICKY_LABEL, VolumeUse, local_volume_sources, sticky_label};
+use swarm_types::{Service, ServiceSpec};
+
+#[derive(clap::Args, Debug, Clone, Default, PartialEq)]
+pub(super) struct VolumeFlags {
+    /// Keep each task on the node that has its local volumes; "" restores the default of the swarm
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    sticky_volumes: Option<String>,
+}
+
+impl VolumeFlags {
+    pub(super) fn merge(&self, spec: &mut ServiceSpec) {
+        merge_label(&mut spec.labels, STICKY_LABEL, self.sticky_volumes.as_deref());
+    }
+}
+
+/// Returns nothing for a service that no volume binds. Docker lacks the endpoint.
+pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
+    if local_volume_sources(&service.spec.task_template).next().is_none() && sticky_label(&service.spec.labels).is_none() {
+        return Ok(String::new());
+    }
+    let uses: Vec<VolumeUse> = cli.api.find(&format!("/swarm/volume-uses?service={}", service.id)).await?.unwrap_or_default();
+    let lines: Vec<_> =
+        uses.iter().filter(|used| used.sticky).map(|used| format!(" {}:\t{} on {}\n", used.slot_name(), used.volume, used.node)).collect();
+    Ok(if lines.is_empty() { String::new() } else { format!("Sticky volumes:\n{}", lines.concat()) })
+}

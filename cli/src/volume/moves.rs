@@ -1,0 +1,99 @@
+//! `volume move`: starts or cancels a move, and follows it to its end.
+
+use crate::cli::Cli;
+use crate::command_line::{Invocation, values};
+use crate::error::{CliError, CliResult};
+use crate::output::{print_line, print_raw, warn};
+use crate::query::escape;
+use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
+use std::time::{Duration, Instant};
+use swarm_template::human;
+use swarm_types::volumes::{MovePhase, VolumeMoveStatus};
+
+/// Covers an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct MoveArgs {
+    /// Node to move the volume from, if several nodes have it
+    #[arg(long, value_name = "node")]
+    from: Option<String>,
+    /// Cancel the move of the volume; its tasks continue on the source
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    cancel: Option<bool>,
+    /// Exit immediately instead of waiting for the move to end
+    #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    detach: Option<bool>,
+    #[arg(hide = true)]
+    names: Vec<String>,
+}
+
+pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    if args.cancel.unwrap_or_default() {
+        let path = format!("/swarm/volumes/{}/cancel-move", escape(invocation.one_arg(&args.names)?));
+        let status = wait_for_end(cli.api.post(&path, &()).await?, |_| Ok(()), cli).await?;
+        return print_line(&format!("Cancelled the move of {}. The data stays on {}.", status.volumes.join(", "), status.source));
+    }
+    let [volume, node] = &args.names[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
+    let status = start_move(volume, args.from.as_deref().unwrap_or_default(), node, cli).await?;
+    if args.detach.unwrap_or_default() { Ok(()) } else { follow_move(status, cli).await }
+}
+
+/// The scheduler chooses the target if `to` is empty.
+pub(crate) async fn start_move(volume: &str, from: &str, to: &str, cli: &Cli) -> CliResult<VolumeMoveStatus> {
+    let path = format!("/swarm/volumes/{}/move?from={}&to={}", escape(volume), escape(from), escape(to));
+    let status: VolumeMoveStatus = cli.api.post(&path, &()).await?;
+    print_line(&format!("Moving {} from {} to {}", status.volumes.join(", "), status.source, status.target))?;
+    Ok(status)
+}
+
+/// Fails unless the move completes. SIGINT keeps its default action, and the move continues.
+pub(crate) async fn follow_move(status: VolumeMoveStatus, cli: &Cli) -> CliResult {
+    let volumes = status.volumes.join(", ");
+    let mut screen = Screen::for_stdout();
+    let draw = |status: &VolumeMoveStatus| {
+        print_raw(&screen.draw(&ProgressMessage::Line { id: volumes.clone(), text: describe(status), bar: None }))
+    };
+    let VolumeMoveStatus { phase, error, source, target, .. } = wait_for_end(status, draw, cli).await?;
+    if phase == MovePhase::Failed {
+        return Err(CliError::new(format!("the move failed, and the data stays on {source}: {error}")));
+    }
+    print_line(&format!("Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."))
+}
+
+async fn wait_for_end(
+    mut status: VolumeMoveStatus,
+    mut draw: impl FnMut(&VolumeMoveStatus) -> CliResult,
+    cli: &Cli,
+) -> CliResult<VolumeMoveStatus> {
+    let mut responded_at = Instant::now();
+    while !status.phase.is_terminal() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match cli.api.get::<Vec<VolumeMoveStatus>>("/swarm/volume-moves").await {
+            Ok(moves) => {
+                responded_at = Instant::now();
+                status = moves.into_iter().find(|other| other.id == status.id).ok_or("the swarm no longer lists the move")?;
+                draw(&status)?;
+            }
+            Err(_) if responded_at.elapsed() < OUTAGE_MAX => {}
+            Err(error) => {
+                warn("The move continues in the cluster. Run 'swarm volume ls' to see its outcome.");
+                return Err(error);
+            }
+        }
+    }
+    Ok(status)
+}
+
+fn describe(status: &VolumeMoveStatus) -> String {
+    #[expect(clippy::cast_precision_loss, reason = "the text has four digits")]
+    let copied = human::decimal_bytes(status.copied_bytes as f64);
+    match status.phase {
+        MovePhase::Copying => format!("copying ({copied})"),
+        MovePhase::Preparing => format!("preparing the tasks on {}", status.target),
+        MovePhase::Stopping => format!("stopping the tasks on {}", status.source),
+        MovePhase::Finishing => "copying the rest and verifying".to_owned(),
+        MovePhase::Completed => format!("copied and verified ({copied})"),
+        MovePhase::Cancelling | MovePhase::Failed => status.phase.to_string(),
+    }
+}

@@ -1,0 +1,41 @@
+//! `volume forget` and `volume adopt`: correct the swarm's record of a volume.
+
+use crate::cli::Cli;
+use crate::command_line::Invocation;
+use crate::error::CliResult;
+use crate::output::print_line;
+use crate::query::escape;
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct ForgetArgs {
+    /// Node whose copy is lost, if several nodes have the volume
+    #[arg(long, value_name = "node")]
+    node: Option<String>,
+    #[arg(hide = true)]
+    names: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct AdoptArgs {
+    /// Node whose copy is replaced, if several nodes have the volume
+    #[arg(long, value_name = "node")]
+    from: Option<String>,
+    #[arg(hide = true)]
+    names: Vec<String>,
+}
+
+pub(super) async fn forget(args: &ForgetArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let volume = invocation.one_arg(&args.names)?;
+    let path = format!("/swarm/volumes/{}/forget?node={}", escape(volume), escape(args.node.as_deref().unwrap_or_default()));
+    cli.api.post_empty(&path, None::<&()>).await?;
+    print_line(volume)
+}
+
+pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let [volume, node] = &args.names[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
+    let from = args.from.as_deref().unwrap_or_default();
+    cli.api
+        .post_empty(&format!("/swarm/volumes/{}/adopt?node={}&from={}", escape(volume), escape(node), escape(from)), None::<&()>)
+        .await?;
+    print_line(volume)
+}

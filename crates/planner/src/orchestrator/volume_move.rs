@@ -1,0 +1,184 @@
+//! Replaces the tasks of a moving volume. A successor waits on the target, with its image and its resources, before the old task stops.
+//!
+//! Invariant: from the preparation to the end of a move, no other part of the orchestrator starts or replaces a task of its slots.
+//! Invariant: only a pass declares that all tasks have ended, because only a pass assigns tasks.
+
+use super::{restart::stopping_predecessor, service_pass::ServicePass};
+use crate::{
+    defaults::PROGRESS_DEADLINE,
+    planning_pass::PlanningPass,
+    predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
+    slots::SlotKey,
+    volume_moves::{printable, require_no_global_user},
+    volumes::mounts::{group_users, hostname, slot_volumes},
+};
+use std::{sync::Arc, time::Duration};
+use swarm_state::{Task, Volume, VolumeMove};
+use swarm_types::{NodeId, NodeState, ServiceId, TaskState, Timestamp, volumes::MovePhase};
+
+/// A successor may need another one on its node first, for an affinity.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs before the services are reconciled.
+pub(crate) fn advance_moves(planning: &mut PlanningPass<'_>) {
+    planning.dirty_set.volume_moves_due = None;
+    for moving in planning.state.volumes().active_moves() {
+        let mut pass = MovePass { planning, moving };
+        for (service, task) in [moving.source, moving.target].map(|node| pass.replicas_on(node)).concat() {
+            pass.planning.dirty_set.mark_slot(service, SlotKey::of(task));
+        }
+        let (phase, error) = match pass.advance() {
+            Ok(phase) => (phase, String::new()),
+            Err(error) => (pass.return_to_source(), printable(&error)),
+        };
+        if phase != moving.phase {
+            planning.volumes.put_move(VolumeMove { phase, error, phase_since: planning.now, ..(**moving).clone() });
+        }
+    }
+}
+
+struct MovePass<'w, 'a> {
+    planning: &'w mut PlanningPass<'a>,
+    moving: &'a VolumeMove,
+}
+
+impl<'a> MovePass<'_, 'a> {
+    /// Returns the next phase, or the reason why the move fails.
+    fn advance(&mut self) -> Result<MovePhase, String> {
+        let VolumeMove { volumes, source, phase, error, .. } = self.moving;
+        if *phase == MovePhase::Cancelling {
+            return Err(error.clone());
+        }
+        self.check_nodes()?;
+        if *phase == MovePhase::Copying {
+            return Ok(*phase);
+        }
+        let state = self.planning.state;
+        let old_tasks = self.replicas_on(*source);
+        let successors = self.replicas_on(self.moving.target);
+        let live = old_tasks.iter().filter(|(_, task)| is_live(task));
+        self.planning.moving_slots.extend(live.chain(&successors).map(|(service, task)| (*service, SlotKey::of(task))));
+        if *phase == MovePhase::Finishing {
+            return Ok(*phase);
+        }
+        require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
+        let mut running = group_users(state, volumes, *source).into_iter().filter(|task| is_on_node(task));
+        if *phase == MovePhase::Stopping {
+            return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
+        }
+        successors.iter().try_for_each(|(_, task)| self.check_successor(task))?;
+        if let Some((_, task)) = successors.iter().find(|(_, task)| task.status.state < TaskState::Ready) {
+            return self.wait_for(task, "did not become ready on the target");
+        }
+        if let Some(job) = running.find(|task| task.job_iteration.is_some()) {
+            return self.wait_for(job, "did not complete");
+        }
+        if old_tasks.iter().filter(|(service, task)| is_live(task) && self.ensure_successor(*service, task)).count() > 0 {
+            return Ok(*phase);
+        }
+        for (service, task) in old_tasks {
+            if self.planning.moving_slots.contains(&(service, SlotKey::of(task))) {
+                self.service_pass(service).stop(SlotKey::of(task), task.id, true);
+            }
+        }
+        Ok(MovePhase::Stopping)
+    }
+
+    /// A node that is down may still run its tasks.
+    fn check_nodes(&self) -> Result<(), String> {
+        let state = self.planning.state;
+        let VolumeMove { source, target, .. } = *self.moving;
+        if let Some(lost) =
+            [source, target].into_iter().find(|id| state.node(*id).is_none_or(|node| node.api.status.state == NodeState::Down))
+        {
+            return Err(format!("node {} is down", hostname(state, lost)));
+        }
+        if may_run_tasks(state.node(target).map(|node| &**node)) {
+            Ok(())
+        } else {
+            Err(format!("node {} is drained", hostname(state, target)))
+        }
+    }
+
+    /// Returns the desired tasks of replicated services that use the volumes. Their sidecars follow them.
+    fn replicas_on(&self, node: NodeId) -> Vec<(ServiceId, &'a Arc<Task>)> {
+        let state = self.planning.state;
+        let users = group_users(state, &self.moving.volumes, node).into_iter();
+        let replicas = users.filter(|task| is_desired(task) && task.slot > 0 && task.job_iteration.is_none() && task.primary().is_none());
+        replicas.filter_map(|task| Some((state.service(task.service_id?)?.id, task))).collect()
+    }
+
+    fn service_pass(&mut self, service: ServiceId) -> ServicePass<'_, 'a> {
+        ServicePass::new(self.planning, service, false)
+    }
+
+    /// Returns whether it created a task. A slot whose next task mounts none of the volumes needs no successor on the target.
+    fn ensure_successor(&mut self, service: ServiceId, old: &Task) -> bool {
+        let VolumeMove { volumes, target, .. } = self.moving;
+        let key = SlotKey::of(old);
+        let mut pass = self.service_pass(service);
+        let tasks = pass.tasks(key);
+        if tasks.iter().any(|task| is_desired(task) && task.node_id == Some(*target))
+            || slot_volumes(pass.planning.state, pass.template_for(old).spec.id, old.slot).is_disjoint(volumes)
+        {
+            return false;
+        }
+        tasks.iter().filter(|task| is_unplaced(task)).for_each(|task| pass.remove(key, task));
+        pass.create(key, |task| {
+            task.node_id = Some(*target);
+            task.desired_state = TaskState::Ready;
+        });
+        true
+    }
+
+    fn check_successor(&mut self, task: &Task) -> Result<(), String> {
+        if task.status.state.is_terminal() || is_unschedulable(task) && self.has_passed(task.created_at.after(PLACEMENT_TIMEOUT)) {
+            return Err(format!("{} cannot run on the target: {}", self.slot_name(task), task.status.err));
+        }
+        // An update may have added a volume since the start of the move.
+        let state = self.planning.state;
+        let is_elsewhere =
+            |volume: &&Arc<Volume>| !volume.copies.is_empty() && volume.current_copies().all(|(node, _)| node != self.moving.target);
+        let names = slot_volumes(state, task.spec, task.slot);
+        let absent = names.difference(&self.moving.volumes).filter_map(|name| state.volumes().named(name)).find(is_elsewhere);
+        absent
+            .map_or(Ok(()), |volume| Err(format!("{} also needs volume {}, which is not on the target", self.slot_name(task), volume.name)))
+    }
+
+    fn wait_for(&mut self, task: &Task, failure: &str) -> Result<MovePhase, String> {
+        let grace = self.planning.template(task.spec).map_or(Duration::ZERO, |template| template.stop_grace);
+        let timeout = PROGRESS_DEADLINE.max(grace.saturating_mul(3));
+        if self.has_passed(self.moving.phase_since.max(self.planning.leader_since).after(timeout)) {
+            return Err(format!("{} {failure} within {} s", self.slot_name(task), timeout.as_secs()));
+        }
+        Ok(self.moving.phase)
+    }
+
+    /// Schedules a pass for a deadline in the future.
+    fn has_passed(&mut self, deadline: Timestamp) -> bool {
+        let due = &mut self.planning.dirty_set.volume_moves_due;
+        if self.planning.now < deadline {
+            *due = Some(due.map_or(deadline, |earlier| earlier.min(deadline)));
+        }
+        deadline <= self.planning.now
+    }
+
+    fn slot_name(&self, task: &Task) -> String {
+        format!("{}.{}", self.planning.state.spec(task.spec).map_or("", |spec| &spec.service_name), task.slot)
+    }
+
+    /// Removes the successors, and gives each stopped slot a new task regardless of its restart policy.
+    fn return_to_source(&mut self) -> MovePhase {
+        let successors = self.replicas_on(self.moving.target);
+        for (service, successor) in &successors {
+            let key = SlotKey::of(successor);
+            let mut pass = self.service_pass(*service);
+            pass.remove(key, successor);
+            if !pass.tasks(key).iter().any(|task| is_desired(task)) {
+                let predecessor = stopping_predecessor(&pass, key);
+                pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
+            }
+        }
+        MovePhase::Failed
+    }
+}

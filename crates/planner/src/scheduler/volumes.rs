@@ -1,0 +1,133 @@
+//! Places the tasks that their volumes bind, and checks the target of a move.
+
+use super::{
+    ASSIGNED, Group, NodeSource, assign, failing_nodes,
+    filters::{Filter, FilterFailures, PlacementRequest},
+    keep_pending,
+    rank::NodeChoice,
+};
+use crate::{
+    accounting::loads::Loads,
+    planning_pass::PlanningPass,
+    slots::SlotKey,
+    template::Templates,
+    volumes::{binding::Binding, commands::VolumeError, records::VolumeRecords, upkeep::SEARCHING},
+};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_state::{Node, State, Task};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
+
+/// Returns the tasks that no volume binds. The others are placed one by one, because each placement may bind the next task.
+pub(super) fn place_bound_tasks(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    mut tasks: Group,
+    reasons: &mut BTreeMap<String, usize>,
+) -> Group {
+    let service = request.service;
+    let spec = request.template.spec.id;
+    // A slot that has data goes first, so that a new slot does not take its node.
+    tasks.sort_by_cached_key(|(_, task)| !matches!(pass.volumes.binding(task, pass.templates), Binding::Node { .. }));
+    let failing = failing_nodes(pass, service, spec);
+    let mut unbound = Group::new();
+    for (key, task) in tasks {
+        match pass.volumes.binding(&task, pass.templates) {
+            Binding::Unbound => unbound.push((key, task)),
+            binding if task.node_id.is_some_and(|node| binding.allows(node)) => unbound.push((key, task)),
+            Binding::Search if task.status.message == SEARCHING => {}
+            Binding::Search => pass.edit(service, key, task.id, |task| {
+                SEARCHING.clone_into(&mut task.status.message);
+                task.status.err.clear();
+            }),
+            binding => match choose_node(&pass.volumes, binding, task.node_id, request, pass.loads, &failing) {
+                Ok(choice) => {
+                    assign(pass, service, key, task.id, choice, ASSIGNED);
+                    record_placement(pass, service, key, task.id);
+                }
+                Err(reason) => keep_pending(pass, service, key, &task, &reason, reasons),
+            },
+        }
+    }
+    unbound
+}
+
+/// Ignores a task that stays pending.
+pub(super) fn record_placement(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
+    if let Some(task) = pass.tasks(service, key).iter().find(|task| task.id == id && task.status.state == TaskState::Assigned)
+        && let Some(node) = task.node_id
+    {
+        pass.volumes.record_placement(task, node, pass.now);
+    }
+}
+
+/// Returns the best node that the binding allows, or the reason why the task waits. `preset` is a node that the binding does not allow.
+pub(super) fn choose_node(
+    records: &VolumeRecords<'_>,
+    binding: Binding,
+    preset: Option<NodeId>,
+    request: &PlacementRequest<'_>,
+    loads: &mut Loads,
+    failing: &BTreeSet<NodeId>,
+) -> Result<NodeChoice, String> {
+    let mut request = request.clone();
+    let mut failures = FilterFailures::default();
+    match binding {
+        Binding::Blocked(reason) => return Err(reason),
+        Binding::Node { node, volume } => {
+            let generic =
+                if preset.is_some() { Err("its primary is on another node") } else { request.check(node, loads).map_err(Filter::phrase) };
+            return generic.map(|generic| (node, generic)).map_err(|failure| records.explain_wait(&volume, node, failure));
+        }
+        Binding::New { excluded } => request.excluded_nodes = excluded,
+        Binding::Unbound | Binding::Search => {}
+    }
+    loads.sort();
+    let choice = NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
+    choice.filter(|_| preset.is_none()).ok_or_else(|| failures.explain())
+}
+
+/// Checks whether a node fits all tasks of a move together.
+pub(crate) struct TargetCheck<'a> {
+    state: &'a State,
+    templates: Templates,
+    loads: Loads,
+}
+
+impl<'a> TargetCheck<'a> {
+    pub(crate) fn new(state: &'a State) -> Self {
+        let mut templates = Templates::default();
+        let mut loads = Loads::default();
+        state.specs().for_each(|spec| templates.insert(spec));
+        state.nodes().for_each(|node| loads.set_node(node.id(), Some(node.clone())));
+        state.tasks().for_each(|task| loads.replace(None, Some(task), &templates));
+        Self { state, templates, loads }
+    }
+
+    /// The node with the fewest tasks comes first.
+    pub(crate) fn nodes_by_load(&self) -> Vec<&'a Node> {
+        let mut nodes: Vec<&Node> = self.state.nodes().map(|node| &**node).collect();
+        nodes.sort_by_key(|node| self.loads.node(node.id()).map(|load| load.staying));
+        nodes
+    }
+
+    /// The tasks that fit stay in the load of that node.
+    pub(crate) fn check(&mut self, tasks: &[Task], node: &Node) -> Result<(), VolumeError> {
+        // A task may need another one first, for an affinity.
+        let unplaced: Vec<_> = tasks.iter().filter(|task| self.place(task, node).is_err()).collect();
+        unplaced.into_iter().try_for_each(|task| self.place(task, node))
+    }
+
+    fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
+        let Some((service, template)) = task.service_id.zip(self.templates.get(task.spec)) else { return Ok(()) };
+        let request = PlacementRequest::of(self.state, service, template);
+        let generic = request.check(node.id(), &self.loads).map_err(|filter| VolumeError::Unfit {
+            node: node.api.description.hostname.clone(),
+            service: template.spec.service_name.clone(),
+            reason: filter.phrase(),
+        })?;
+        let mut placed = Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
+        placed.status.state = TaskState::Assigned;
+        self.loads.replace(None, Some(&placed), &self.templates);
+        Ok(())
+    }
+}

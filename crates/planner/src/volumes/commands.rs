@@ -1,0 +1,114 @@
+//! Corrects the record of a volume at the operator's request. No data changes.
+
+use super::{
+    mounts::{hostname, volume_users},
+    records::VolumeRecords,
+};
+use crate::predicates::{is_desired, is_on_node};
+use swarm_state::{Change, CopyState, Node, State, Task, Volume, VolumeCopy};
+use swarm_types::{NodeId, NodeState, TaskState, Timestamp};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum VolumeError {
+    #[error("the swarm has no record of volume {0}: no replicated service or job has used it as a local volume")]
+    Unknown(String),
+    #[error("volume {volume} is not on node {node}")]
+    NotOnNode { volume: String, node: String },
+    #[error("volume {volume} is on several nodes: name one with --{flag}")]
+    Ambiguous { volume: String, flag: &'static str },
+    #[error("volume {0} is moving: wait, or run `swarm volume move --cancel {0}`")]
+    Moving(String),
+    #[error("volume {0} is not moving")]
+    NotMoving(String),
+    #[error("service {service} uses volume {volume} on node {node}: scale it to 0 first")]
+    InUse { volume: String, service: String, node: String },
+    #[error("the global service {0} uses the volume, and its task cannot change its node")]
+    GlobalUser(String),
+    #[error("node {node} already has a volume {volume}")]
+    Occupied { volume: String, node: String },
+    #[error("the request names no node")]
+    NoNode,
+    #[error("node {0} is not ready")]
+    NotReady(String),
+    #[error("node {0} does not accept tasks")]
+    Unavailable(String),
+    #[error("node {node} cannot run service {service}: {reason}")]
+    Unfit { node: String, service: String, reason: &'static str },
+    #[error("no other node can take volume {0} and all services that use it")]
+    NoTarget(String),
+    #[error("{0} moves are running: wait until one has ended")]
+    TooManyMoves(usize),
+}
+
+/// Drops one copy from the record. Its slots then start on an empty volume. `node` is a host name or an id, or empty for the only copy.
+pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
+    let node = select_copy(state, idle_volume(state, name)?, node, "node")?;
+    // A task that its agent rejects for a missing volume must not prevent this.
+    require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
+    let mut records = VolumeRecords::new(state);
+    let volume = records.edit(name);
+    volume.copies.remove(&node);
+    volume.is_pinned &= !volume.copies.is_empty();
+    Ok(records.changes())
+}
+
+/// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all other copies.
+pub fn adopt_volume(state: &State, name: &str, node: &Node, from: &str, now: Timestamp) -> Result<Vec<Change>, VolumeError> {
+    let mut replaced = Vec::new();
+    if state.volumes().named(name).is_some() || !from.is_empty() {
+        let volume = idle_volume(state, name)?;
+        let from = (!from.is_empty()).then(|| select_copy(state, volume, from, "from")).transpose()?;
+        if from.is_none() && volume.current_copies().filter(|(_, copy)| !copy.slots.is_empty()).count() > 1 {
+            // The replicas would all get one copy.
+            return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
+        }
+        replaced.extend(volume.current_copies().map(|(id, _)| id).filter(|id| *id != node.id() && from.is_none_or(|from| from == *id)));
+    }
+    replaced.iter().try_for_each(|id| require_unused(state, name, *id, is_on_node))?;
+    let mut records = VolumeRecords::new(state);
+    let volume = records.edit(name);
+    transfer_slots(volume, &replaced, node, now);
+    // The copy of a host that joined again is not outdated.
+    volume.copies.retain(|id, copy| !replaced.contains(id) || copy.hostname != node.api.description.hostname);
+    Ok(records.changes())
+}
+
+/// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
+pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &Node, now: Timestamp) {
+    let mut new = VolumeCopy::new(target, CopyState::InUse, now);
+    for (_, old) in volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id()) {
+        old.state = CopyState::Kept;
+        for (service, slots) in std::mem::take(&mut old.slots) {
+            new.slots.entry(service).or_default().extend(slots);
+        }
+    }
+    volume.copies.insert(target.id(), new);
+    volume.is_pinned = true;
+}
+
+pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume, VolumeError> {
+    let volume = state.volumes().named(name).ok_or_else(|| VolumeError::Unknown(name.to_owned()))?;
+    if volume.move_id.is_some() { Err(VolumeError::Moving(name.to_owned())) } else { Ok(volume) }
+}
+
+/// Also finds the copy of a removed node.
+pub(crate) fn select_copy(state: &State, volume: &Volume, node: &str, flag: &'static str) -> Result<NodeId, VolumeError> {
+    let is_match =
+        |(id, copy): &(NodeId, &VolumeCopy)| ["", id.as_str(), id.short(), &copy.hostname, &hostname(state, *id)].contains(&node);
+    let matches: Vec<_> = volume.current_copies().filter(is_match).collect();
+    let volume = volume.name.clone();
+    match matches[..] {
+        [(id, _)] => Ok(id),
+        [] if node.is_empty() => Err(VolumeError::Unknown(volume)),
+        [] => Err(VolumeError::NotOnNode { volume, node: node.to_owned() }),
+        _ => Err(VolumeError::Ambiguous { volume, flag }),
+    }
+}
+
+fn require_unused(state: &State, name: &str, node: NodeId, counts: impl Fn(&Task) -> bool) -> Result<(), VolumeError> {
+    let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
+    let user = volume_users(state, name, node).find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
+    user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| {
+        Err(VolumeError::InUse { volume: name.to_owned(), service: spec.service_name.clone(), node: hostname(state, node) })
+    })
+}

@@ -1,0 +1,142 @@
+//! Stores on which nodes the local volumes are, and their moves. A record outlives the services that use its volume.
+
+use crate::Node;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use swarm_types::{NodeId, Timestamp, Version, VolumeId, VolumeMoveId, volumes::MovePhase};
+
+/// The local volumes with one name.
+///
+/// Invariant: a slot is listed in at most one copy.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Volume {
+    pub id: VolumeId,
+    pub version: Version,
+    pub name: String,
+    /// The stack of the first service that used the volume, or empty.
+    pub stack: String,
+    /// Empty if no node had the volume, or if the operator gave it up. The next task then creates it.
+    pub copies: BTreeMap<NodeId, VolumeCopy>,
+    /// Whether the operator has chosen the node. The volume then binds its users even if they are not sticky.
+    pub is_pinned: bool,
+    /// Set until the move has ended.
+    pub move_id: Option<VolumeMoveId>,
+}
+
+/// The volume on one node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct VolumeCopy {
+    /// Names the node after its removal.
+    pub hostname: String,
+    pub state: CopyState,
+    /// The slots whose data this is, by the name of their service. A job has no slots here.
+    pub slots: BTreeMap<String, BTreeSet<u64>>,
+    pub recorded_at: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyState {
+    /// A task is assigned and has not reported its start. The volume may not exist yet.
+    Planned,
+    /// The volume has existed on the node.
+    InUse,
+    /// The outdated source of a move. No task may mount it.
+    Kept,
+}
+
+/// The move of the volumes that a group of tasks uses on one node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct VolumeMove {
+    pub id: VolumeMoveId,
+    pub version: Version,
+    /// Exceeds that of every earlier move. The nodes reject the requests of an older attempt.
+    pub attempt: u64,
+    pub volumes: BTreeSet<String>,
+    pub source: NodeId,
+    pub target: NodeId,
+    pub phase: MovePhase,
+    pub phase_since: Timestamp,
+    /// Set from [`MovePhase::Cancelling`] on.
+    pub error: String,
+    pub started_at: Timestamp,
+}
+
+impl Volume {
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self {
+            id: Self::id_of(name),
+            version: Version::default(),
+            name: name.to_owned(),
+            stack: String::new(),
+            copies: BTreeMap::new(),
+            is_pinned: false,
+            move_id: None,
+        }
+    }
+
+    /// The name determines the id, so that two first records conflict. Its case counts, as it does in the engine.
+    #[must_use]
+    pub fn id_of(name: &str) -> VolumeId {
+        VolumeId::from_random(*Sha256::digest(name).first_chunk().expect("a digest has 32 bytes"))
+    }
+
+    /// Omits the copies that moves have kept.
+    pub fn current_copies(&self) -> impl Iterator<Item = (NodeId, &VolumeCopy)> {
+        self.copies.iter().filter(|(_, copy)| copy.state != CopyState::Kept).map(|(node, copy)| (*node, copy))
+    }
+
+    #[must_use]
+    pub fn state_on(&self, node: NodeId) -> Option<CopyState> {
+        self.copies.get(&node).map(|copy| copy.state)
+    }
+}
+
+impl VolumeCopy {
+    #[must_use]
+    pub fn new(node: &Node, state: CopyState, now: Timestamp) -> Self {
+        Self { hostname: node.api.description.hostname.clone(), state, slots: BTreeMap::new(), recorded_at: now }
+    }
+
+    #[must_use]
+    pub fn has_slot(&self, service: &str, slot: u64) -> bool {
+        self.slots.get(service).is_some_and(|slots| slots.contains(&slot))
+    }
+}
+
+/// See [`State::volumes`](crate::State::volumes).
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VolumeTables {
+    pub(crate) volumes: OrdMap<VolumeId, Arc<Volume>>,
+    pub(crate) moves: OrdMap<VolumeMoveId, Arc<VolumeMove>>,
+}
+
+impl VolumeTables {
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&Arc<Volume>> {
+        self.volumes.get(&Volume::id_of(name))
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Volume>> {
+        self.volumes.values()
+    }
+
+    #[must_use]
+    pub fn volume_move(&self, id: VolumeMoveId) -> Option<&Arc<VolumeMove>> {
+        self.moves.get(&id)
+    }
+
+    /// Includes the last moves that have ended.
+    pub fn moves(&self) -> impl Iterator<Item = &Arc<VolumeMove>> {
+        self.moves.values()
+    }
+
+    pub fn active_moves(&self) -> impl Iterator<Item = &Arc<VolumeMove>> {
+        self.moves().filter(|volume_move| !volume_move.phase.is_terminal())
+    }
+}

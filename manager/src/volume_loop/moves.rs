@@ -1,0 +1,118 @@
+//! Runs the two copy passes of each move, and cleans up after a failed one.
+
+use super::{CopyError, CopyOrder, MoveProgress, RETRY_DELAY, VolumeCopier};
+use crate::store::{ProposeError, Store};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+use swarm_planner::end_copy_pass;
+use swarm_state::{Batch, CopyState, State, VolumeMove};
+use swarm_types::{Actor, VolumeMoveId, volumes::MovePhase};
+use tokio::time::{Instant, sleep};
+
+/// Covers an election or the restart of an agent. The move then fails.
+const INTERRUPTIONS_MAX: u32 = 30;
+/// The tasks are down during the last pass, so it is not repeated later than this after its first interruption.
+const FINAL_RETRY_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(store: &Store, copier: &dyn VolumeCopier, progress: &MoveProgress) {
+    let mut state_rx = store.watch_state();
+    let mut started = BTreeSet::new();
+    let mut drivers = FuturesUnordered::new();
+    loop {
+        let active: Vec<_> = state_rx.borrow_and_update().volumes().active_moves().map(|moving| moving.id).collect();
+        for id in active.into_iter().filter(|id| started.insert(*id)) {
+            drivers.push(MoveDriver { store, copier, id, copied_bytes: progress.start(&store.state(), id) }.run());
+        }
+        // Both are cancel-safe.
+        tokio::select! {
+            biased;
+            Some(id) = drivers.next() => drop(started.remove(&id)),
+            changed = state_rx.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+struct MoveDriver<'a> {
+    store: &'a Store,
+    copier: &'a dyn VolumeCopier,
+    id: VolumeMoveId,
+    copied_bytes: Arc<AtomicU64>,
+}
+
+impl MoveDriver<'_> {
+    async fn run(self) -> VolumeMoveId {
+        let mut state_rx = self.store.watch_state();
+        while let Some(moving) = self.store.state().volumes().volume_move(self.id).cloned() {
+            let VolumeMove { volumes, source, target, phase, error, .. } = &*moving;
+            tracing::info!(?volumes, %source, %target, %phase, error, "a move of volumes entered a phase");
+            if phase.is_terminal() {
+                self.clean_up(&moving).await;
+                break;
+            }
+            let has_changed = |state: &State| state.volumes().volume_move(self.id) != Some(&moving);
+            // A change of the move drops its pass.
+            tokio::select! {
+                biased;
+                is_closed = async { state_rx.wait_for(has_changed).await.is_err() } => if is_closed { std::future::pending().await },
+                () = self.run_pass(&moving), if matches!(phase, MovePhase::Copying | MovePhase::Finishing) => {}
+            }
+        }
+        self.id
+    }
+
+    /// Proposes the result until the caller sees it in the state. Each proposal names the version of the move that the pass began with.
+    async fn run_pass(&self, moving: &VolumeMove) {
+        let result = self.copy_volumes(moving).await;
+        loop {
+            let changes = end_copy_pass(&self.store.state(), moving, result.clone(), crate::now());
+            match self.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
+                Ok(_) => {}
+                Err(ProposeError::Conflict(conflict)) => tracing::debug!(%conflict, "the result of a copy of volumes conflicted"),
+                Err(error) => tracing::warn!(%error, "could not store the result of a copy of volumes; retrying"),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn copy_volumes(&self, moving: &VolumeMove) -> Result<(), String> {
+        let is_final = moving.phase == MovePhase::Finishing;
+        let copy = if is_final { VolumeCopier::final_copy } else { VolumeCopier::warm_copy };
+        let mut interruptions = 0;
+        let mut interrupted_at = None;
+        for order in self.orders(moving) {
+            while let Err(error) = copy(self.copier, &order, &self.copied_bytes).await {
+                interruptions += 1;
+                let is_late = is_final && interrupted_at.get_or_insert_with(Instant::now).elapsed() > FINAL_RETRY_PERIOD;
+                if matches!(error, CopyError::Refused(_)) || interruptions > INTERRUPTIONS_MAX || is_late {
+                    return Err(format!("could not copy {}: {error}", order.volume));
+                }
+                tracing::info!(volume = order.volume, %error, "the copy of a volume was interrupted; retrying");
+                sleep(RETRY_DELAY).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn clean_up(&self, moving: &VolumeMove) {
+        for order in if moving.phase == MovePhase::Failed { self.orders(moving) } else { Vec::new() } {
+            if let Err(error) = self.copier.abort(&order).await {
+                tracing::warn!(volume = order.volume, node = %order.target, %error, "could not remove the partial copy of a volume");
+            }
+        }
+    }
+
+    fn orders(&self, moving: &VolumeMove) -> Vec<CopyOrder> {
+        let state = self.store.state();
+        let VolumeMove { attempt, source, target, .. } = *moving;
+        let is_kept = |name| state.volumes().named(name).is_some_and(|volume| volume.state_on(target) == Some(CopyState::Kept));
+        moving
+            .volumes
+            .iter()
+            .map(|name| CopyOrder { attempt, volume: name.clone(), source, target, replaces_kept_copy: is_kept(name) })
+            .collect()
+    }
+}
