@@ -930,6 +930,43 @@ paths:
         "404": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/services/{id}/autoscale:
+    get:
+      operationId: inspectAutoscaling
+      x-served-by: manager
+      summary: Describe the autoscaling of a service
+      description: Serves `swarm service inspect --pretty`. The leader responds.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
+      responses:
+        "200":
+          description: The status, or `null` if the service is not autoscaled.
+          content:
+            application/json:
+              schema:
+                type: [object, "null"]
+                properties:
+                  Min: {type: integer}
+                  Max: {type: integer}
+                  Replicas: {type: integer}
+                  Paused: {type: boolean}
+                  Metrics: {type: array, items: {$ref: "#/components/schemas/MetricFigures"}}
+                  Obstacle: {enum: [max, quota, capacity, no-metric, null], description: Why the count cannot follow the load.}
+                  Message: {type: string}
+                  Decisions:
+                    type: array
+                    description: The last five, oldest first.
+                    items:
+                      type: object
+                      properties:
+                        At: {type: string, format: date-time}
+                        From: {type: integer}
+                        To: {type: integer}
+                        Reason: {type: string}
+                        Figures: {oneOf: [{$ref: "#/components/schemas/MetricFigures"}, {type: "null"}]}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/services/{id}/canary:
     get:
       operationId: inspectCanary
@@ -1244,6 +1281,13 @@ components:
       $ref: "#/components/responses/Error"
       description: This node is not a manager, or its manager is locked or not ready.
   schemas:
+    MetricFigures:
+      type: object
+      description: The amounts are per replica, in cores, bytes or requests per second.
+      properties:
+        Metric: {enum: [cpu, memory, requests]}
+        Usage: {type: [number, "null"]}
+        Target: {type: number}
     CanaryGroup:
       type: object
       properties:

@@ -191,7 +191,7 @@ pub fn event_for(change: &Change, now: Timestamp) -> Option<ClusterEvent> {
         (None, Some(new)) => ("create", timestamps(new).0),
         (Some(old), Some(new)) => {
             describe_update(old, new, &mut changed);
-            ("update", timestamps(new).1)
+            ("update", describe_scaling(old, new, &mut changed).unwrap_or(timestamps(new).1))
         }
         _ => ("remove", now),
     };
@@ -248,6 +248,20 @@ fn timestamps(object: &Object) -> (Timestamp, Timestamp) {
         Object::Config(config) => (config.created_at, config.updated_at),
         _ => Default::default(),
     }
+}
+
+/// Adds the figures and returns the time, if the change is a decision of the autoscaler.
+fn describe_scaling(old: &Object, new: &Object, attributes: &mut Vec<(String, String)>) -> Option<Timestamp> {
+    let earlier = old.as_service()?.scaling_decisions.last();
+    let decision = new.as_service()?.scaling_decisions.last().filter(|decision| Some(*decision) != earlier)?;
+    let mut add = |name: &str, value| attributes.push((format!("autoscale.{name}"), value));
+    add("reason", decision.reason.clone());
+    if let Some(figures) = decision.figures {
+        add("metric", figures.metric.to_string());
+        add("usage", format!("{:.3}", figures.usage.unwrap_or_default()));
+        add("target", format!("{:.3}", figures.target));
+    }
+    Some(decision.at)
 }
 
 fn describe_update(old: &Object, new: &Object, attributes: &mut Vec<(String, String)>) {

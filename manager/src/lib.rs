@@ -21,7 +21,7 @@ pub mod leader_client;
 pub mod logs;
 pub mod loops;
 mod metrics;
-mod node_reports;
+pub mod node_reports;
 pub mod node_streams;
 pub mod payload_loop;
 pub mod peer;

@@ -6,6 +6,7 @@
 use crate::{
     blocking,
     dispatcher::Dispatcher,
+    node_reports::AutoscaleStatuses,
     planner_loop::PlannerMetrics,
     raft::RaftNode,
     store::{Leadership, Store},
@@ -25,11 +26,12 @@ struct MetricSources {
     raft: RaftNode,
     dispatcher: Dispatcher,
     planner: PlannerMetrics,
+    autoscaling: AutoscaleStatuses,
 }
 
-pub(crate) fn router(raft: RaftNode, dispatcher: Dispatcher, planner: PlannerMetrics) -> Router {
+pub(crate) fn router(raft: RaftNode, dispatcher: Dispatcher, planner: PlannerMetrics, autoscaling: AutoscaleStatuses) -> Router {
     // The lock allows one scrape at a time, so that clients can occupy at most one core.
-    let sources = Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner }));
+    let sources = Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, autoscaling }));
     Router::new().route(paths::INTERNAL_METRICS, get(serve_metrics)).with_state(sources)
 }
 
@@ -62,6 +64,7 @@ impl MetricSources {
             add_cluster(&mut out, &store);
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             crate::volume_loop::add_volume_metrics(&mut out, &store.state());
+            self.autoscaling.add_metrics(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
         }

@@ -74,6 +74,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/swarm/volumes/{name}/cancel-move", HOST_CLUSTER, Admin, Manager),
     route("POST", "/swarm/volumes/{name}/forget", HOST_CLUSTER, Admin, Manager),
     route("POST", "/swarm/volumes/{name}/adopt", HOST_CLUSTER, Admin, Manager),
+    route("GET", "/swarm/services/{name}/autoscale", HOST_CLUSTER, Read, Manager),
     route("GET", "/swarm/services/{name}/canary", HOST_CLUSTER, Read, Manager),
     route("POST", "/swarm/services/{name}/promote", HOST_CLUSTER, Deploy, Manager),
     route("DELETE", "/services/{name}", HOST_CLUSTER, Deploy, Manager),

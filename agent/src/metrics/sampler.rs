@@ -10,11 +10,11 @@ use crate::{
     usage::{ContainerUsage, ReadError, UsageReader},
     worker::WorkerHandle,
 };
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{
     proxy::RequestCount,
-    usage::{RequestRates, ResourceUsage, UsageReport, VolumeList},
+    usage::{RequestRates, ResourceUsage, UsageReport, UsageSelection, VolumeList},
 };
 use swarm_types::{ServiceId, TaskId};
 use tokio::{
@@ -34,6 +34,7 @@ pub(crate) struct UsageSampler {
     networks: Networks,
     storage: Arc<EngineStorage>,
     previous: Mutex<Counters>,
+    previous_selection: Mutex<Option<(Instant, Counters)>>,
 }
 
 #[derive(Default)]
@@ -53,7 +54,13 @@ struct Reading {
 
 impl UsageSampler {
     pub(crate) fn new(worker: WorkerHandle, networks: Networks, engine: Endpoint) -> Self {
-        Self { worker, networks, storage: Arc::new(EngineStorage::new(engine)), previous: Mutex::default() }
+        Self {
+            worker,
+            networks,
+            storage: Arc::new(EngineStorage::new(engine)),
+            previous: Mutex::default(),
+            previous_selection: Mutex::default(),
+        }
     }
 
     async fn build_report(&self) -> Option<UsageReport> {
@@ -61,13 +68,13 @@ impl UsageSampler {
         if previous.host.is_none_or(|reading| reading.at.elapsed() > READING_AGE_MAX) {
             *previous = Counters::default();
         }
-        let mut current = self.read_counters().await;
+        let mut current = self.read_counters(None).await;
         let has_new_tasks = current.tasks.keys().any(|id| !previous.tasks.contains_key(id));
         let refresh = tokio::spawn(Arc::clone(&self.storage).refresh(has_new_tasks));
         if has_new_tasks || previous.host.is_none() {
             previous.add_missing(current);
             sleep(FIRST_INTERVAL).await;
-            current = self.read_counters().await;
+            current = self.read_counters(None).await;
         }
         if timeout(ENGINE_WAIT, refresh).await.is_err() {
             tracing::debug!("the engine did not list its volumes in time for this usage report");
@@ -79,16 +86,38 @@ impl UsageSampler {
         Some(report)
     }
 
-    async fn read_counters(&self) -> Counters {
+    async fn build_selected_report(&self, selection: UsageSelection) -> Option<UsageReport> {
+        let mut previous = self.previous_selection.try_lock().ok()?;
+        // Delayed requests arrive together, and a rate over such a short time is noise.
+        if previous.as_ref().is_some_and(|(at, _)| at.elapsed() < FIRST_INTERVAL) {
+            return None;
+        }
+        let current = self.read_counters(Some(&selection)).await;
+        let earlier = previous.take().filter(|(at, _)| at.elapsed() <= READING_AGE_MAX).map(|(_, counters)| counters);
+        let mut report = current.report_since(&earlier.unwrap_or_default());
+        // The counters include all routes, or a newly selected one would report all its past requests.
+        report.requests.retain(|(service, _)| selection.routes_of.contains(service));
+        *previous = Some((Instant::now(), current));
+        Some(report)
+    }
+
+    async fn count_requests(&self) -> Option<(Instant, Vec<RequestCount>)> {
         let counts = self.networks.proxy.count_requests().await;
         let counts = counts.inspect_err(|error| tracing::debug!(error = chain(error), "could not count the requests of the proxy"));
-        let requests = counts.ok().map(|counts| (Instant::now(), counts));
-        let running = self.worker.running_tasks().await;
+        counts.ok().map(|counts| (Instant::now(), counts))
+    }
+
+    async fn read_counters(&self, selection: Option<&UsageSelection>) -> Counters {
+        let reads_host = selection.is_none();
+        let reads_proxy = selection.is_none_or(|selection| !selection.routes_of.is_empty());
+        let requests = OptionFuture::from(reads_proxy.then(|| self.count_requests())).await.flatten();
+        let mut running = self.worker.running_tasks().await;
+        running.retain(|task| selection.is_none_or(|selection| task.spec.service_id.is_some_and(|id| selection.tasks_of.contains(&id))));
         run_blocking(move || {
             let reader = UsageReader::new("");
             let usages = running.iter().map(|task| (task.id, reader.read_usage(task.status.pid, task.container.as_str())));
             let tasks = usages.filter_map(|(id, usage)| Some((id, Reading::of(usage)?))).collect();
-            Counters { host: Reading::of(reader.read_host_usage()), tasks, requests }
+            Counters { host: reads_host.then(|| reader.read_host_usage()).and_then(Reading::of), tasks, requests }
         })
         .await
     }
@@ -97,6 +126,10 @@ impl UsageSampler {
 impl UsageSource for UsageSampler {
     fn sample(&self) -> BoxFuture<'_, Option<UsageReport>> {
         Box::pin(self.build_report())
+    }
+
+    fn sample_selection(&self, selection: UsageSelection) -> BoxFuture<'_, Option<UsageReport>> {
+        Box::pin(self.build_selected_report(selection))
     }
 
     fn volumes(&self) -> Option<Arc<VolumeList>> {
@@ -115,6 +148,8 @@ impl Counters {
         UsageReport {
             host: self.host.zip(earlier.host).map(|(reading, earlier)| reading.usage_since(&earlier)),
             disk: None,
+            is_selection: false,
+            has_requests: requests.is_some(),
             canaries: Vec::new(),
             tasks: self.tasks.iter().filter_map(|(id, reading)| Some((*id, reading.usage_since(earlier.tasks.get(id)?)))).collect(),
             requests: requests.map(|((start, old), (end, new))| compute_rates(old, new, *end - *start)).unwrap_or_default(),

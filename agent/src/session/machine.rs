@@ -67,6 +67,7 @@ pub enum Effect {
     ReportUsage {
         volumes_revision: Option<u64>,
     },
+    ReportSelectedUsage(swarm_protocol::usage::UsageSelection),
     /// Runs a diagnosis and sends the result.
     Diagnose {
         request_id: u64,
@@ -210,6 +211,7 @@ impl SessionMachine {
             FromManager::ListImages { request_id } => vec![Effect::ListImages { request_id }],
             FromManager::FindImage { request_id, query } => vec![Effect::FindImage { request_id, query }],
             FromManager::ReportUsage { volumes_revision } => vec![Effect::ReportUsage { volumes_revision }],
+            FromManager::ReportSelectedUsage(selection) => vec![Effect::ReportSelectedUsage(selection)],
             FromManager::StatusesAcked { seq } => self.acknowledge(seq),
             FromManager::Diagnose { request_id, network, run_checks } => {
                 vec![Effect::Diagnose { request_id, request: DiagnoseRequest { network, run_checks } }]

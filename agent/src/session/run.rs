@@ -18,7 +18,7 @@ use swarm_protocol::{
     DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
-    usage::{UsageReport, VolumeList},
+    usage::{UsageReport, UsageSelection, VolumeList},
 };
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
@@ -76,6 +76,8 @@ pub trait ImageServer: Send + Sync + 'static {
 pub trait UsageSource: Send + Sync + 'static {
     /// Returns `None` while an earlier sample is in progress.
     fn sample(&self) -> BoxFuture<'_, Option<UsageReport>>;
+    /// Measures since the previous call. Returns `None` if that call is in progress or too recent.
+    fn sample_selection(&self, selection: UsageSelection) -> BoxFuture<'_, Option<UsageReport>>;
     /// Returns the newest list, or `None` before the first one.
     fn volumes(&self) -> Option<Arc<VolumeList>>;
 }
@@ -454,6 +456,12 @@ impl<T: TaskWorker> Session<T> {
                 }
                 Ok(None)
             }
+            Effect::ReportSelectedUsage(selection) => {
+                if let Some(source) = self.usage_source.clone() {
+                    tokio::spawn(report_selected_usage(source, selection, outgoing.downgrade()));
+                }
+                Ok(None)
+            }
             Effect::Diagnose { request_id, request } => {
                 if let Some(network_inspector) = self.network_inspector.clone() {
                     // A diagnosis is slow and must not block the session.
@@ -478,6 +486,14 @@ async fn report_usage(source: Arc<dyn UsageSource>, volumes_revision: Option<u64
     let volumes = source.volumes().filter(|list| Some(list.revision) != volumes_revision);
     // The response is not needed after the session has ended.
     drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes }).await);
+}
+
+async fn report_selected_usage(source: Arc<dyn UsageSource>, selection: UsageSelection, outgoing: mpsc::WeakSender<Bytes>) {
+    let Some((mut report, outgoing)) = source.sample_selection(selection).await.zip(outgoing.upgrade()) else { return };
+    report.is_selection = true;
+    report.enforce_limits();
+    // The response is not needed after the session has ended.
+    drop(send(&outgoing, &FromAgent::Usage { report: Box::new(report), volumes: None }).await);
 }
 
 /// Waits for a hint other than `current`. Cancel-safe.

@@ -138,6 +138,50 @@ pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: 
     Ok(cost.cpu.saturating_sub(cost.time.mul_f64(cpu_idle)) / NODES_DOWN)
 }
 
+/// What the leader uses while the nodes report for the autoscaler.
+#[derive(Debug, Clone, Copy)]
+pub struct ReportCost {
+    pub cores: f64,
+    /// Before the service was autoscaled.
+    pub idle_cores: f64,
+    pub log_entries: u64,
+}
+
+/// Measures for `period`, with a load that is at the target.
+pub async fn measure_usage_reports(nodes: usize, tasks: usize, period: Duration) -> Result<ReportCost> {
+    let managers = start_managers(&swarm_testkit::bin_dir()?, NodeKind::Full).await?;
+    let hollow = HollowNodes::join(&managers, nodes, NodeKind::Full).await?;
+    let leader = managers.leader().await?;
+    let measure_cores = async |period: Duration| {
+        let before = ResourceUsage::of(leader.pid())?.cpu;
+        tokio::time::sleep(period).await;
+        anyhow::Ok((ResourceUsage::of(leader.pid())?.cpu - before).div_duration_f64(period))
+    };
+    start_service(&leader.socket(), tasks, &|_| {}).await?;
+    let idle_cores = measure_cores(IDLE).await?.min(measure_cores(IDLE).await?);
+    let mut api = Api::connect(&leader.socket()).await?;
+    let mut service = api.get("/services/hollow").await?;
+    service["Spec"]["Labels"] = json!({"swarm.autoscale": format!("max={},cpu=0.06,warmup=0s", 2 * tasks)});
+    api.post(&format!("/services/hollow/update?version={}", service["Version"]["Index"]), &service["Spec"]).await?;
+    let started_at = Instant::now();
+    while api.get("/swarm/services/hollow/autoscale").await?["Metrics"][0]["Usage"].is_null() {
+        ensure!(started_at.elapsed() < TIMEOUT, "the leader has no usage after {TIMEOUT:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let first_index = write_marker(&leader.socket(), "before").await?;
+    let cores = measure_cores(period).await?;
+    let log_entries = write_marker(&leader.socket(), "after").await? - first_index - 1;
+    ensure!(hollow.open() == nodes, "{} of {nodes} nodes have a session", hollow.open());
+    Ok(ReportCost { cores, idle_cores, log_entries })
+}
+
+/// Returns the log index of a new config.
+async fn write_marker(socket: &Path, name: &str) -> Result<u64> {
+    let mut api = Api::connect(socket).await?;
+    api.post("/configs/create", &json!({"Name": name, "Data": "AAAA"})).await?;
+    api.get(&format!("/configs/{name}")).await?["Version"]["Index"].as_u64().context("the config has no version")
+}
+
 async fn start_managers(bin_dir: &Path, kind: NodeKind) -> Result<Managers> {
     let managers = Managers::start_build(bin_dir, 3).await?;
     // Real nodes have their own CPUs. These would miss their heartbeats while the managers are busy.

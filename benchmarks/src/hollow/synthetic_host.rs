@@ -9,7 +9,7 @@ use std::{
 use swarm_agent::session::{NetworkInspector, TaskWorker, UsageSource};
 use swarm_protocol::{
     Assignment, DiagnoseRequest, Generation, StatusReport,
-    usage::{DiskUsage, NamedVolume, ResourceUsage, UsageReport, VolumeList},
+    usage::{DiskUsage, NamedVolume, ResourceUsage, UsageReport, UsageSelection, VolumeList},
 };
 use swarm_types::{Finding, NodeDiagnosis, TaskId, TaskState};
 use tokio::sync::watch;
@@ -52,6 +52,11 @@ impl UsageSource for SyntheticHost {
         let tasks: Vec<_> = self.running_tasks.lock().expect("the lock is not poisoned").iter().map(|id| (*id, usage(1))).collect();
         let disk = Some(DiskUsage { total_bytes: 100 << 30, used_bytes: 30 << 30 });
         Box::pin(ready(Some(UsageReport { host: Some(usage(tasks.len() as u64 + 1)), disk, tasks, ..UsageReport::default() })))
+    }
+
+    /// Reports all tasks, as if each service were autoscaled.
+    fn sample_selection(&self, _: UsageSelection) -> BoxFuture<'_, Option<UsageReport>> {
+        self.sample()
     }
 
     fn volumes(&self) -> Option<Arc<VolumeList>> {

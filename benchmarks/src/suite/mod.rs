@@ -22,8 +22,15 @@ pub use hollow::lines as hollow_lines;
 use crate::benchmark::Benchmark;
 
 /// The benchmarks that run only when they are named.
-pub const LONG_BENCHMARKS: &[Benchmark] =
-    &[hollow::CURVE, hollow::LARGEST, networks::tables::BENCHMARK, proxy::BENCHMARK, web::BENCHMARK, services::deploy::BENCHMARK];
+pub const LONG_BENCHMARKS: &[Benchmark] = &[
+    hollow::CURVE,
+    hollow::LARGEST,
+    networks::tables::BENCHMARK,
+    proxy::BENCHMARK,
+    web::BENCHMARK,
+    services::deploy::BENCHMARK,
+    services::autoscale::BENCHMARK,
+];
 
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[

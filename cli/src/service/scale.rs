@@ -6,6 +6,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
+use swarm_types::autoscale::{AutoscalePolicy, explain_ignored_count};
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
 pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -35,7 +36,7 @@ fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &
 }
 
 async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
-    let replicas = values::decimal(replicas).map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
+    let mut replicas = values::decimal(replicas).map_err(|reason| CliError::new(format!("invalid replicas value {replicas}: {reason}")))?;
     let stored = StoredService::read(service, cli).await?;
     let before = stored.spec()?;
     if let Some(primary) = swarm_types::sidecar::primary_name(&before.labels) {
@@ -43,6 +44,12 @@ async fn scale_one(service: &str, replicas: &str, cli: &Cli) -> CliResult<u64> {
     }
     let mut after = before.clone();
     if let Some(replicated) = &mut after.mode.replicated {
+        if let Some(policy) = AutoscalePolicy::of(&before).filter(|_| replicas > 0) {
+            if let Some(count) = replicated.replicas.filter(|count| ![0, replicas].contains(count)) {
+                return Err(explain_ignored_count(count).into());
+            }
+            replicas = replicas.clamp(policy.min, policy.max);
+        }
         replicated.replicas = Some(replicas);
     } else if let Some(job) = &mut after.mode.replicated_job {
         job.total_completions = Some(replicas);

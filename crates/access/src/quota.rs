@@ -7,7 +7,7 @@ use crate::{
     grants::is_stack_name,
 };
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_planner::{canary_count, is_up_to_date, job_size, parse_constraints};
+use swarm_planner::{canary_count, is_up_to_date, job_size, parse_constraints, restored_count};
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
@@ -53,6 +53,9 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
         // Old tasks earn no credit here, or each stalled update could take more than the last.
         let before = sum_amounts(old.iter().map(|old| held_usage(state, Some(policy), old)));
         let mut amounts = object_usage(state, Some(policy), new);
+        if let Some(spec) = new.as_service().and_then(|new| autoscaled_rollback_target(state, new)) {
+            raise_amounts(&mut amounts, spec_usage(state, Some(policy), &spec));
+        }
         amounts.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
         if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
             amounts.extend(growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]));
@@ -164,8 +167,10 @@ fn raise_amounts(amounts: &mut Amounts, minimums: Amounts) {
 
 fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
     let mut usage = object_usage(state, policy, stored);
-    if let Some(spec) = stored.as_service().and_then(|service| rollback_target(state, service)) {
-        raise_amounts(&mut usage, spec_usage(state, policy, spec));
+    if let Some(service) = stored.as_service()
+        && let Some(spec) = rollback_target(state, service)
+    {
+        raise_amounts(&mut usage, spec_usage(state, policy, autoscaled_rollback_target(state, service).as_ref().unwrap_or(spec)));
     }
     usage
 }
@@ -198,6 +203,17 @@ fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a Servic
         None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => tasks.any(|task| !is_up_to_date(state, task)),
     };
     is_possible.then_some(&previous.spec)
+}
+
+/// The rollback of an autoscaled service keeps the count, so each new replica also takes the resources of the previous spec.
+fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<ServiceSpec> {
+    let previous = &service.previous.as_ref()?.spec;
+    let count = restored_count(previous, service)?;
+    let starts_update = state.service(service.id)?.current.template != service.current.template
+        && service.current.spec.update_config.as_ref()?.failure_action == Some(FailureAction::Rollback);
+    let mut spec = (starts_update || rollback_target(state, service).is_some()).then(|| ServiceSpec::clone(previous))?;
+    spec.mode.replicated.as_mut()?.replicas = Some(count);
+    Some(spec)
 }
 
 fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) -> Amounts {

@@ -2,6 +2,7 @@
 
 use crate::{
     allocator::endpoints::{endpoint_after, endpoint_of},
+    autoscale::{keep_count, restore_count},
     canary::continue_or_start_canary,
     defaults::duration,
     predicates::is_on_node,
@@ -41,6 +42,7 @@ pub fn new_service_with(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> (ServiceId, Vec<Change>) {
+    let spec = keep_count(spec, None);
     let id = ServiceId::from_random(ids.random());
     let template = new_template(id, &spec, &payload_versions, ids);
     let mut service = Service {
@@ -56,6 +58,7 @@ pub fn new_service_with(
         update: None,
         rollout: None,
         canary: None,
+        scaling_decisions: Vec::new(),
         updated_by: String::new(),
         revision: Default::default(),
         job: None,
@@ -81,6 +84,7 @@ pub fn update_service_with(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Vec<Change> {
+    let spec = keep_count(spec, Some(service));
     let mut changes = Vec::new();
     let known = std::iter::once(&service.current)
         .chain(&service.previous)
@@ -139,7 +143,7 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     };
     updated.spec_version = Version::default();
     updated.endpoint = endpoint_after(&service.endpoint, &previous.spec);
-    updated.previous = Some(std::mem::replace(&mut updated.current, previous));
+    updated.previous = Some(std::mem::replace(&mut updated.current, restore_count(previous, service)));
     updated.updated_at = now;
     updated.rollout = None;
     advance_job(&mut updated, Some(&service.current.spec), now);

@@ -27,6 +27,7 @@ mod volumes;
 
 // Changes and queries for the API and the dispatcher.
 mod attachments;
+mod autoscale;
 mod canary;
 mod commands;
 mod payloads;
@@ -50,6 +51,7 @@ mod waiting;
 pub use allocator::addresses::FreeAddresses;
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
+pub use autoscale::{Autoscaler, TaskSample, UsageSample, autoscale_status, autoscaled_count, restored_count, scaled_service};
 pub use canary::{
     CanaryError, CanaryJudge, ProxyReport, canary_count, canary_policy, canary_share, canary_status, canary_tasks, check_canary_spec,
     check_canary_update, promote_canary,

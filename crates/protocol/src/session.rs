@@ -167,6 +167,8 @@ pub enum FromManager {
     ReportUsage {
         volumes_revision: Option<u64>,
     },
+    /// Requests one [`FromAgent::Usage`] with only these services.
+    ReportSelectedUsage(crate::usage::UsageSelection),
     Close(CloseReason),
 }
 

@@ -235,6 +235,9 @@ pub struct Service {
     /// Present only while an update waits for its promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
+    /// The last decisions of the autoscaler, oldest first. They change the count in `current` and keep `spec_version`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scaling_decisions: Vec<swarm_types::autoscale::ScalingDecision>,
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,

@@ -35,6 +35,7 @@ pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
+pub use extensions::autoscale;
 pub use extensions::placement;
 pub use extensions::schedule;
 pub use extensions::sidecar;

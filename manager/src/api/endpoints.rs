@@ -87,6 +87,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm/services/{id}/history", "service.history", Right::Read, Read(revisions::list)),
     endpoint("GET", "/swarm/services/{id}/diff", "service.diff", Right::Read, Read(revisions::diff)),
     endpoint("POST", "/swarm/services/{id}/rollback", "service.rollback", Deploy, Write(|c, r| revisions::restore(c, r).boxed())),
+    endpoint("GET", "/swarm/services/{id}/autoscale", "service.autoscale", Right::Read, LeaderRead(services::inspect_autoscaling)),
     endpoint("GET", "/swarm/services/{id}/canary", "service.canary", Right::Read, Read(services::inspect_canary)),
     endpoint("POST", "/swarm/services/{id}/promote", "service.promote", Deploy, Write(|c, r| services::promote(c, r).boxed())),
     endpoint("DELETE", "/services/{id}", "service.remove", Deploy, Write(|c, r| services::remove(c, r).boxed())),

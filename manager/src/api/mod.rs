@@ -20,6 +20,7 @@ mod schedules;
 mod serve;
 mod status;
 
+mod autoscale;
 mod handlers;
 mod json_chunks;
 mod stacks;
@@ -39,6 +40,7 @@ mod unsupported;
 #[cfg(test)]
 mod tests;
 
+pub use autoscale::run_autoscaler;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub(crate) use credentials::ensure_user_ca;
 pub use handlers::swarm::cluster_info;

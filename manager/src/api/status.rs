@@ -171,6 +171,8 @@ pub enum ApiError {
     Label(#[from] MalformedLabel),
     #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
     AccountWithoutStack,
+    #[error("invalid label swarm.autoscale: {0}")]
+    Autoscale(swarm_types::autoscale::AutoscaleError),
     #[error(transparent)]
     Volume(#[from] swarm_planner::VolumeError),
     #[error(transparent)]
@@ -375,6 +377,7 @@ impl ApiError {
             | Self::Malformed(_)
             | Self::Sidecar(_)
             | Self::AccountWithoutStack
+            | Self::Autoscale(_)
             | Self::Canary(_)
             | Self::Policy(_)
             | Self::TooManyItems { .. }

@@ -143,6 +143,7 @@ async fn start(
     };
     let usage = context.usage.clone();
     let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let autoscaler = api::run_autoscaler(context.clone(), Arc::clone(&leader_client) as Arc<_>);
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
         api_fault_rx,
@@ -165,7 +166,12 @@ async fn start(
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
     loops.spawn("deployer", api::run_deployer(context.clone()));
-    let local = control::router(control).merge(metrics::router(raft.clone(), dispatcher.clone(), planner_metrics.clone()));
+    let local = control::router(control).merge(metrics::router(
+        raft.clone(),
+        dispatcher.clone(),
+        planner_metrics.clone(),
+        context.autoscaling.clone(),
+    ));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
         api::record_remote_access(&context, access)
     }));
@@ -194,6 +200,7 @@ async fn start(
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
                 loops.spawn("versions of secrets and configs", crate::payload_loop::run(store.clone()));
                 loops.spawn("usage reports", collect_usage);
+                loops.spawn("autoscaler", autoscaler);
                 loops.spawn(
                     "canaries",
                     planner_loop::canary::run(store.clone(), move |state, service| usage.canary_traffic(state, service)),

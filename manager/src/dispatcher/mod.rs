@@ -227,7 +227,17 @@ impl Dispatcher {
     }
 
     pub(crate) fn usage_reports(&self, request: &UsageRequest) -> Vec<NodeReport> {
-        let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        let mut sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
+        if let Some(selection) = &request.selection {
+            for (node, session) in sessions.iter_mut() {
+                // The requests to a slow agent must not fill the queue that logs and streams share.
+                if session.calls_tx.capacity() > session.calls_tx.max_capacity() / 2
+                    && let Some(call) = session.usage.request_selection(selection.of_node(*node))
+                {
+                    let _ = session.calls_tx.try_send(Box::new(call));
+                }
+            }
+        }
         usage_reports::collect_reports(sessions.iter().map(|(node, session)| (*node, &session.usage)), request)
     }
 

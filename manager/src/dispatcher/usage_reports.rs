@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use swarm_protocol::{
     FromManager,
-    usage::{NodeReport, UsageReport, UsageRequest, VolumeList},
+    usage::{NodeReport, UsageReport, UsageRequest, UsageSelection, VolumeList},
 };
 use swarm_types::NodeId;
 use tokio::time::Instant;
@@ -13,24 +13,38 @@ const VOLUMES_PER_RESPONSE_MAX: usize = 20_000;
 
 #[derive(Default)]
 pub(super) struct SessionUsage {
+    full: ReportSlot,
+    selected: ReportSlot,
+    volumes: Option<Arc<VolumeList>>,
+}
+
+#[derive(Default)]
+struct ReportSlot {
     is_requested: bool,
     report: Option<(Instant, Arc<UsageReport>)>,
-    volumes: Option<Arc<VolumeList>>,
 }
 
 impl SessionUsage {
     pub(super) fn request(&mut self) -> FromManager {
-        self.is_requested = true;
+        self.full.is_requested = true;
         FromManager::ReportUsage { volumes_revision: self.volumes.as_ref().map(|list| list.revision) }
+    }
+
+    /// Drops the last report if the node is no longer selected.
+    pub(super) fn request_selection(&mut self, selection: Option<UsageSelection>) -> Option<FromManager> {
+        self.selected.is_requested = selection.is_some();
+        self.selected.report.take_if(|_| selection.is_none());
+        selection.map(FromManager::ReportSelectedUsage)
     }
 
     /// Accepts one report per request.
     pub(super) fn record(&mut self, mut report: UsageReport, volumes: Option<Arc<VolumeList>>) {
-        if !std::mem::take(&mut self.is_requested) {
+        let slot = if report.is_selection { &mut self.selected } else { &mut self.full };
+        if !std::mem::take(&mut slot.is_requested) {
             return;
         }
         report.enforce_limits();
-        self.report = Some((Instant::now(), Arc::new(report)));
+        slot.report = Some((Instant::now(), Arc::new(report)));
         if let Some(mut list) = volumes {
             Arc::make_mut(&mut list).enforce_limits();
             self.volumes = Some(list);
@@ -41,9 +55,11 @@ impl SessionUsage {
 pub(super) fn collect_reports<'a>(sessions: impl Iterator<Item = (NodeId, &'a SessionUsage)>, request: &UsageRequest) -> Vec<NodeReport> {
     let mut volume_count = 0;
     let reports = sessions.filter_map(|(node, session)| {
-        let (received_at, usage) = session.report.clone()?;
+        let (slot, volumes) =
+            if request.selection.is_some() { (&session.selected, None) } else { (&session.full, session.volumes.clone()) };
+        let (received_at, usage) = slot.report.clone()?;
         let known = request.volume_revisions.get(&node);
-        let volumes = session.volumes.clone().filter(|list| known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX);
+        let volumes = volumes.filter(|list| known != Some(&list.revision) && volume_count < VOLUMES_PER_RESPONSE_MAX);
         volume_count += volumes.as_ref().map_or(0, |list| list.volumes.len());
         Some(NodeReport { node, age: received_at.elapsed(), usage, volumes })
     });
@@ -59,7 +75,7 @@ mod tests {
         let node = NodeId::from_random([1; 16]);
         let list = |revision| Some(Arc::new(VolumeList { revision, ..VolumeList::default() }));
         let collect = |session: &SessionUsage, known| {
-            collect_reports([(node, session)].into_iter(), &UsageRequest { volume_revisions: [(node, known)].into() })
+            collect_reports([(node, session)].into_iter(), &UsageRequest { volume_revisions: [(node, known)].into(), selection: None })
         };
         let mut session = SessionUsage::default();
         session.record(UsageReport::default(), list(1));

@@ -4,8 +4,11 @@
 //! - Each manager collects the reports of all nodes itself, so an election loses none.
 //! - A node reports only on request, and a reader never waits for a node.
 
+mod autoscale_statuses;
 mod findings;
 mod usage;
 
+pub(crate) use autoscale_statuses::AutoscaleStatuses;
 pub(crate) use findings::FindingsCache;
-pub(crate) use usage::{UsageCache, UsageLink};
+pub(crate) use usage::UsageCache;
+pub use usage::UsageLink;

@@ -24,7 +24,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reaches the sessions of the nodes.
-pub(crate) trait UsageLink: Send + Sync {
+pub trait UsageLink: Send + Sync {
     /// Requests a report through each session of this manager.
     fn request_reports(&self);
     /// Returns the newest reports from the sessions of all managers that respond in time.

@@ -1,5 +1,6 @@
 //! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
 
+mod autoscale;
 pub(super) mod schedule;
 mod sidecar;
 mod volumes;
@@ -17,6 +18,8 @@ pub(crate) struct ExtensionFlags {
     pub(super) schedule: schedule::ScheduleFlags,
     #[command(flatten)]
     volumes: volumes::VolumeFlags,
+    #[command(flatten)]
+    autoscale: autoscale::AutoscaleFlags,
 }
 
 impl ExtensionFlags {
@@ -25,6 +28,7 @@ impl ExtensionFlags {
         self.sidecar.merge(&mut spec.labels);
         self.schedule.merge(&mut spec.labels);
         self.volumes.merge(spec);
+        self.autoscale.merge(&mut spec.labels)?;
         Ok(())
     }
 }
@@ -36,6 +40,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
     text.push_str(&schedule::describe(service, cli).await?);
     text.push_str(&volumes::describe(service, cli).await?);
+    text.push_str(&autoscale::describe(service, cli).await?);
     Ok(text)
 }
 

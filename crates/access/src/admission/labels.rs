@@ -5,6 +5,7 @@ use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
+    autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
 };
@@ -41,6 +42,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (swarm_types::volumes::STICKY_LABEL, LabelOwner::Service) => {}
+            (AUTOSCALE_LABEL | AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.

@@ -3,9 +3,13 @@
 use crate::history::count_of;
 use swarm_planner::is_same_revision;
 use swarm_state::{Service, ServiceBaseline, State};
+use swarm_types::autoscale::AutoscalePolicy;
 
 pub(super) fn baseline_of(service: &Service) -> ServiceBaseline {
-    ServiceBaseline { id: service.id, revision_index: service.revision.index, replicas: count_of(&service.current.spec) }
+    let spec = &service.current.spec;
+    // A client only stops or starts an autoscaled service.
+    let replicas = count_of(spec).map(|count| if AutoscalePolicy::of(spec).is_some() { count.min(1) } else { count });
+    ServiceBaseline { id: service.id, revision_index: service.revision.index, replicas }
 }
 
 /// Returns the revision index that a staged service gets when its batch is committed on `stored`.

@@ -169,8 +169,10 @@ fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep
     let mut desired = revision_of(state, deployment.target).service(&step.name)?.clone();
     let Some(live) = state.service_named(&step.name) else { return Some(desired) };
     let count = count_of(&live.current.spec);
-    if deployment.is_rollback || step.baseline.is_some_and(|baseline| baseline.replicas != count) {
+    if deployment.is_rollback || step.baseline.is_some_and(|baseline| baseline.replicas != baseline_of(live).replicas) {
         desired.spec = with_count(&desired.spec, count);
+    } else if let Some(kept) = swarm_planner::autoscaled_count(&desired.spec, Some(live)) {
+        desired.spec = with_count(&desired.spec, Some(kept));
     }
     let is_unchanged =
         count_of(&desired.spec) == count && desired.registry_auth == live.current.registry_auth && is_deployed(state, &desired);

@@ -12,17 +12,23 @@ use futures_util::{StreamExt, future::BoxFuture};
 use http::{Request, StatusCode};
 use std::{
     io,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 use swarm_agent::{
     executor::{ContainerId, Executor},
     network::NetworkConfig,
-    session::{Dialer, Session, SessionState, SessionStream, machine::SessionEnd},
+    session::{Dialer, Session, SessionState, SessionStream, UsageSource, machine::SessionEnd},
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_pki::StateIndex;
-use swarm_protocol::{Generation, NodeConfig, paths};
+use swarm_protocol::{
+    Generation, NodeConfig, paths,
+    usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
+};
 use swarm_types::{NodeDescription, Platform, RemoteManager, Resources};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -56,6 +62,8 @@ pub(crate) struct AgentSetup {
     pub(crate) connector: Connector,
     pub(crate) engine: Engine,
     pub(crate) kernel: Kernel,
+    /// The usage of each running task.
+    pub(crate) task_nano_cpus: Arc<AtomicU64>,
     pub(crate) persisted: Arc<Mutex<PersistedState>>,
     /// The address of the manager on the same host, while there is one.
     pub(crate) local_manager: watch::Receiver<Vec<String>>,
@@ -66,6 +74,7 @@ pub(crate) struct AgentSetup {
 
 /// Runs until the process is killed.
 pub(crate) async fn run(setup: AgentSetup) {
+    let usage_source = Arc::new(setup.clone());
     let hostname = format!("node-{}", setup.host_index);
     let (network_config, network_config_rx) = watch::channel(NetworkConfig::Unknown);
     let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
@@ -104,7 +113,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         tasks: worker,
         log_subscriptions_tx: None,
         stream_calls_tx: None,
-        usage_source: None,
+        usage_source: Some(usage_source),
         image_server: None,
         dialer: Arc::new(SimulatedDialer(setup.connector)),
         managers: managers_rx,
@@ -179,4 +188,20 @@ impl Dialer for SimulatedDialer {
 pub(crate) fn connector(net: &crate::net::Net, host_index: usize) -> Connector {
     let peer = swarm_pki::Peer::Worker(identity(host_index, swarm_pki::Role::Worker, StateIndex::default()));
     Connector { net: net.clone(), host: crate::topology::host_ip(host_index), peer }
+}
+
+impl UsageSource for AgentSetup {
+    fn sample(&self) -> BoxFuture<'_, Option<UsageReport>> {
+        let usage = ResourceUsage { nano_cpus: self.task_nano_cpus.load(Ordering::Relaxed), memory_bytes: 0 };
+        let tasks = self.engine.running().into_iter().map(|task| (task, usage)).collect();
+        Box::pin(std::future::ready(Some(UsageReport { tasks, ..UsageReport::default() })))
+    }
+
+    fn sample_selection(&self, _: UsageSelection) -> BoxFuture<'_, Option<UsageReport>> {
+        self.sample()
+    }
+
+    fn volumes(&self) -> Option<Arc<VolumeList>> {
+        None
+    }
 }

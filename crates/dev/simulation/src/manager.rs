@@ -45,6 +45,7 @@ pub(crate) struct RunningManager {
 
 #[derive(Clone)]
 pub(crate) struct ManagerSetup {
+    pub(crate) has_autoscaler: bool,
     pub(crate) host_index: usize,
     pub(crate) raft_id: u64,
     /// The state in which the node's certificate was issued.
@@ -104,6 +105,9 @@ pub(crate) async fn run(setup: ManagerSetup) {
     );
     let docker_api = api::router(context.clone());
     tokio::spawn(api::run_deployer(context.clone()));
+    if setup.has_autoscaler {
+        tokio::spawn(api::run_autoscaler(context.clone(), Arc::clone(&leader_client) as Arc<_>));
+    }
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),

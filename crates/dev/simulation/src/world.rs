@@ -1,5 +1,6 @@
 //! Runs one world: bootstraps a cluster, injects faults, heals them and waits for convergence.
 
+mod autoscale;
 mod convergence;
 mod deployments;
 mod faults;
@@ -62,6 +63,8 @@ const SLOW_SYNC_MS: u64 = 500;
 const DEPLOYMENT_EVERY: u64 = 11;
 /// One in this many worlds ends with a job on a schedule.
 const SCHEDULE_EVERY: u64 = 127;
+/// One in this many worlds runs the autoscaler.
+const AUTOSCALER_EVERY: u64 = 101;
 
 /// Printed if the world hangs or panics.
 static LAST_EVENT: Mutex<String> = Mutex::new(String::new());
@@ -148,7 +151,8 @@ impl World {
         let addresses = Addresses::default();
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
-        let hosts = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
+        let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
+        hosts.iter_mut().for_each(|host| host.manager_setup.has_autoscaler = seed % AUTOSCALER_EVERY == 57);
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
@@ -472,6 +476,8 @@ impl World {
         self.record_event("a service update has completed".to_owned());
         if self.has_deployment {
             deployments::check_deployment(self)?;
+        } else if self.hosts[0].manager_setup.has_autoscaler {
+            autoscale::check_autoscaling(self)?;
         } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }
@@ -564,12 +570,14 @@ impl Host {
             running: Arc::default(),
             joined: Arc::default(),
             removed: Arc::default(),
+            has_autoscaler: false,
         };
         let agent_setup = agent::AgentSetup {
             host_index,
             connector: agent::connector(net, host_index),
             engine: Engine::new(Arc::clone(addresses)),
             kernel: Kernel::default(),
+            task_nano_cpus: Arc::default(),
             persisted: Arc::new(Mutex::new(PersistedState { managers: vec![founder], ..PersistedState::default() })),
             local_manager: local_manager_rx,
             running: Arc::default(),

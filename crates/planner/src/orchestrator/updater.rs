@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
+    autoscale::restore_count,
     canary::ROLLED_BACK,
     plan::Progress,
     planning_pass::PlanningPass,
@@ -112,7 +113,7 @@ fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, settings: Up
             Some(previous) => {
                 service.endpoint = endpoint_after(&service.endpoint, &previous.spec);
                 drop_taken_ports(state, service.id, &mut service.endpoint);
-                service.current = previous;
+                service.current = restore_count(previous, service);
                 service.spec_version = Version::default();
                 set_status(service, UpdateState::RollbackStarted, format!("update rolled back {reason}"), now);
             }

@@ -1,5 +1,6 @@
 //! Runs the planner on model clusters and asserts its plans as text. Every incremental plan is also compared with a full pass.
 
+mod autoscale;
 mod canary;
 mod clocks;
 mod full_nodes;

@@ -2,13 +2,20 @@
 //!
 //! While the API port is on or a canary has a route, each manager requests a report through each of its sessions. It then fetches the
 //! reports of the other managers. A list of volumes travels only to a receiver that lacks its revision.
+//!
+//! For autoscaling, the leader also requests a selection of tasks and routes, about once a second.
 
 mod volumes;
 
 pub use volumes::{NamedVolume, VolumeList};
 
 use serde::{Deserialize, Serialize};
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use swarm_types::{NodeId, ServiceId, TaskId, canary::CanaryCounts};
 
 /// These limits keep a report below `NODE_MESSAGE_BYTES_MAX`. Further entries are dropped.
@@ -19,6 +26,10 @@ const SERVICES_MAX: usize = 1000;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UsageReport {
+    /// Whether the report has only the tasks and the requests of a [`UsageSelection`].
+    pub is_selection: bool,
+    /// Whether the proxy responded.
+    pub has_requests: bool,
     /// Includes the processes outside of tasks.
     pub host: Option<ResourceUsage>,
     /// The file system of the engine.
@@ -71,6 +82,35 @@ pub struct RequestRates {
 pub struct UsageRequest {
     /// The lists that the caller has.
     pub volume_revisions: BTreeMap<NodeId, u64>,
+    /// Asks for the reports on the previous selection. The receiver then requests this one from its nodes.
+    #[serde(default)]
+    pub selection: Option<ClusterSelection>,
+}
+
+/// The services that the autoscaler measures.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSelection {
+    pub tasks_of: BTreeMap<NodeId, BTreeSet<ServiceId>>,
+    pub routes_of: BTreeSet<ServiceId>,
+    /// The nodes that count the requests of those routes.
+    pub proxies: BTreeSet<NodeId>,
+}
+
+impl ClusterSelection {
+    /// Returns `None` if the node has nothing to report.
+    #[must_use]
+    pub fn of_node(&self, node: NodeId) -> Option<UsageSelection> {
+        let routes_of = if self.proxies.contains(&node) { self.routes_of.clone() } else { BTreeSet::new() };
+        let tasks_of = self.tasks_of.get(&node).cloned().unwrap_or_default();
+        Some(UsageSelection { tasks_of, routes_of }).filter(|selection| *selection != UsageSelection::default())
+    }
+}
+
+/// The services that one node measures for the autoscaler.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageSelection {
+    pub tasks_of: BTreeSet<ServiceId>,
+    pub routes_of: BTreeSet<ServiceId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -46,6 +46,8 @@ fn node(number: u8) -> NodeId {
 fn report(number: u8, tasks: &[(u8, u64)]) -> NodeReport {
     let usage = |value| ResourceUsage { nano_cpus: value, memory_bytes: value };
     let report = UsageReport {
+        is_selection: false,
+        has_requests: true,
         host: Some(usage(900)),
         disk: None,
         canaries: Vec::new(),

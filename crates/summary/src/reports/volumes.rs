@@ -39,7 +39,7 @@ impl ClusterVolumes {
     /// Returns a request whose response omits the known lists.
     #[must_use]
     pub fn next_request(&self) -> UsageRequest {
-        UsageRequest { volume_revisions: self.lists.iter().map(|(node, list)| (*node, list.revision)).collect() }
+        UsageRequest { volume_revisions: self.lists.iter().map(|(node, list)| (*node, list.revision)).collect(), selection: None }
     }
 
     /// Returns each name once.

@@ -8,6 +8,8 @@ pub mod volumes;
 
 pub mod schedule;
 
+pub mod autoscale;
+
 use crate::{
     Labels, ROUTE_LABEL, Release,
     access::{API_LABEL, ServiceAccount},
@@ -139,6 +141,14 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a percentage from 1 to 99",
         parse: |extensions, value| canary::parse_share(value).map(|percent| extensions.canary.share_percent = Some(percent)),
+    },
+    // `AutoscalePolicy` parses the value, because it refers to the resources of the spec.
+    Label { name: autoscale::AUTOSCALE_LABEL, since: Release::FIRST, expected: "any text", parse: |_, _| Some(()) },
+    Label {
+        name: autoscale::AUTOSCALE_PAUSED_LABEL,
+        since: Release::FIRST,
+        expected: "true or false",
+        parse: |_, value| value.parse::<bool>().ok().map(drop),
     },
     route_label(ROUTE_LABEL),
     route_label("swarm.route.middlewares"),

@@ -4,6 +4,7 @@
 //! a request with several mistakes gets the same error. A removal has no spec and calls [`commit`] directly.
 
 mod api_port;
+mod autoscale;
 pub(super) mod network;
 pub(super) mod node;
 pub(super) mod payload;

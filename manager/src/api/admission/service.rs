@@ -1,6 +1,6 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, api_port, payload, plan_write, proxy, random_names, service_spec, templates};
+use super::{StatefulSteps, StatelessSteps, api_port, autoscale, payload, plan_write, proxy, random_names, service_spec, templates};
 use crate::api::{
     ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, stack_policy::restriction_warning, status::ApiResult,
 };
@@ -79,6 +79,7 @@ impl StatefulSteps for CreateService {
 
     fn check(&self, _: &Context, state: &State, (spec, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
         check_labels(spec, None)?;
+        autoscale::check_spec(spec, None).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, None)
     }
 
@@ -186,11 +187,13 @@ impl StatefulSteps for UpdateService {
 
     fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec, .. }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
+        autoscale::check_spec(spec, Some(service)).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, Some(service))
     }
 
     fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
         let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
+        let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
         // A rollback whose spec has gained limits or constraints is stored as an update.
         let mut changes = if self.spec.is_none() && service.previous.as_ref().is_some_and(|previous| *previous.spec == spec) {
             rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?

@@ -94,6 +94,11 @@ pub(super) fn respond_to_update(context: &Context, request: &ApiRequest, (id, wa
     json(StatusCode::OK, &UpdateResponse { warnings: Some(warnings(context, request, id, warning)).filter(|list| !list.is_empty()) })
 }
 
+pub(crate) fn inspect_autoscaling(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &context.autoscaling.status(resolve::service(view, &request.target)?))
+}
+
 pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
     let service = resolve::service(view, &request.target)?;

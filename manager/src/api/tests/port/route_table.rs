@@ -95,6 +95,7 @@ const EXPECTATIONS: &str = "
     GET /swarm/services/{id}/history viewer 200 404
     GET /swarm/services/{id}/diff viewer 400 404
     POST /swarm/services/{id}/rollback deployer 400 404
+    GET /swarm/services/{id}/autoscale viewer 200 404
     GET /swarm/services/{id}/canary viewer 200 404
     POST /swarm/services/{id}/promote deployer 400 404
     DELETE /services/{id} deployer 200 404

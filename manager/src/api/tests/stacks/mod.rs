@@ -1,5 +1,6 @@
 //! Tests admission, grants and quotas as the users of the stack `shop` see them.
 
+mod autoscale;
 mod canary;
 mod deployments;
 mod plan_properties;

@@ -26,7 +26,7 @@ async fn plan(client: &Client, text: &str) -> StackPlan {
 }
 
 /// Runs the planner, the deployer and nodes on which every task works, in steps of virtual time, until the deployment has succeeded.
-async fn settle(world: &World) {
+pub(super) async fn settle(world: &World) {
     let leader_since = world.store.state().tasks().map(|task| task.status.timestamp).fold(crate::now(), Ord::max);
     for round in 0..100 {
         let now = leader_since.after(Duration::from_secs(5 * round));

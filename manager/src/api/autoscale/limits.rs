@@ -1,0 +1,47 @@
+//! Reduces an increase to what the stack's quota and the nodes allow. A task that fits nowhere would fail the next deployment.
+
+use crate::api::stack_policy;
+use std::sync::Arc;
+use swarm_access::{Denial, Principal, View};
+use swarm_planner::{preview_placement, scaled_service};
+use swarm_state::{Batch, Change, Object, Service, State};
+use swarm_types::{
+    Actor,
+    access::UserRole,
+    autoscale::{Obstacle, ScalingDecision},
+};
+
+/// The reason why a decision was reduced, and its message.
+pub(super) type Limit = (Obstacle, String);
+
+/// Returns no batch if the count cannot change at all.
+pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDecision) -> (Option<Batch>, Option<Limit>) {
+    let mut principal = Principal::local();
+    // A deployer may have written the label, so the built-in quota applies too.
+    if state.access().restriction(&service.current.spec.labels).is_some() {
+        principal.rights.role = UserRole::Deployer;
+    }
+    let view = View { state, principal };
+    let plan_count = |to| {
+        let shortfall = if to < decision.to { format!("; {} replicas do not fit", decision.to) } else { String::new() };
+        let scaled = scaled_service(service, ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision });
+        let mut changes = vec![Change::update(Object::Service(Arc::new(scaled)))];
+        let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, true)?);
+        Ok::<_, Denial>(Batch { by: Actor::Planner, guards, changes })
+    };
+    let mut count = decision.to;
+    let mut limit = None;
+    if let Err(Denial(message)) = plan_count(count) {
+        count = decision.from + Vec::from_iter(decision.from + 1..count).partition_point(|to| plan_count(*to).is_ok()) as u64;
+        limit = Some((Obstacle::Quota, message));
+    }
+    if count > decision.from {
+        let mut after = view.state.clone();
+        after.apply(after.applied() + 1, Vec::from_iter(plan_count(count)));
+        if let Some(failure) = preview_placement(&after, &[service.id]).pop() {
+            count = count.saturating_sub(failure.tasks as u64).max(decision.from);
+            limit = Some((Obstacle::Capacity, format!("the load needs {} replicas: {}", decision.to, failure.reason)));
+        }
+    }
+    (plan_count(count).ok().filter(|_| count != decision.from), limit)
+}
