@@ -37,7 +37,8 @@ pub(super) struct PrimaryState {
 impl PrimaryState {
     pub(super) fn new(record: &TaskRecord, goal: TaskGoal, template: Option<&(AssignedTask, Arc<SharedSpec>)>) -> Self {
         let pid = record.status.container_status.as_ref().map(|status| status.pid).filter(|pid| *pid != 0);
-        let has_ended = record.status.state.is_terminal() || goal >= TaskGoal::Stopped && pid.is_none();
+        // Without the message the record may be new, and lack the process of a running container.
+        let has_ended = record.status.state.is_terminal() || goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
         let template = template.filter(|_| record.container.is_some()).cloned();
         Self { template, pid, is_stopping: goal >= TaskGoal::Stopped && !has_ended, has_ended }
     }

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 mod losses;
 mod predecessors;
+mod sidecars;
 
 /// Long enough for all pending work to finish.
 const SETTLED: Duration = Duration::from_secs(120);

@@ -90,6 +90,17 @@ configs:
 "#;
 
 #[test]
+fn a_sidecar_gets_its_labels_and_no_network() {
+    let file = |keys: &str| format!("services: {{web: {{image: x}}, log: {{image: x, {keys}}}}}");
+    let converted = stack(&file("network_mode: 'service:web', volumes_from: ['web:ro'], pid: 'service:web'")).unwrap();
+    let log = &converted.spec.services[0].spec;
+    assert_eq!(["-of", ".volumes", ".namespaces"].map(|end| &log.labels[&format!("swarm.sidecar{end}")]), ["s_web", "ro", "pid"]);
+    assert!(log.task_template.networks.is_empty() && converted.warnings.is_empty(), "{converted:?}");
+    assert!(error(&file("network_mode: 'service:db'")).contains("undefined"));
+    assert!(error(&file("network_mode: 'service:web', volumes_from: [db]")).contains("must be web or web:ro"));
+}
+
+#[test]
 fn service_options_are_converted() {
     let stack = stack(WEB).expect("the compose file is valid");
     let web = stack.spec.services.iter().find(|service| service.spec.name == "s_web").expect("web");

@@ -2,16 +2,25 @@
 
 mod autoscale;
 mod schedules;
+mod sidecars;
 
 use crate::deployments::set_up;
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::walkthrough::{build_images, run_walkthrough};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("the runs of a schedule outlast deployments, and keep their logs", schedules::runs_outlast_deployments),
+    ("a sidecar starts, restarts and stops with its primary", sidecars::a_sidecar_lives_with_its_primary),
+    ("the walkthrough of the unattended guestbook passes", walkthrough_passes),
     ("the count follows the load, and no client changes it", autoscale::the_count_follows_the_load_and_no_client),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("workloads", CheckOrder::Independent, set_up, CHECKS)]
+}
+
+fn walkthrough_passes(cluster: &Cluster) -> anyhow::Result<()> {
+    build_images(&["guestbook"])?;
+    run_walkthrough(cluster, "examples/unattended/README.md")
 }

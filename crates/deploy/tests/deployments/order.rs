@@ -16,6 +16,18 @@ fn migrations_go_first_and_impossible_orders_are_refused() {
 }
 
 #[test]
+fn a_sidecar_is_deployed_with_its_primary() {
+    let mut world = World::new();
+    world.start("db=slow; log=1 beside:web healthy:shop_web; shop_web=slow x3 healthy:db", Service);
+    assert_eq!(world.images(), "db=slow");
+    world.run_until(|world| world.images() != "db=slow");
+    assert_eq!(world.images(), "db=slow log=1 shop_web=slow");
+    assert_eq!(world.finish(), "succeeded");
+    let cycle = deploy_order(&parse("log=1 beside:web; shop_web=1 started:log")).unwrap_err();
+    assert_eq!(cycle.to_string(), "depends_on has a cycle: log -> shop_web -> log");
+}
+
+#[test]
 fn conditions_hold_at_the_first_deployment_and_at_updates() {
     for (mut world, at_first, when_started) in [
         (World::new(), "db=slow", "db=slow eager=2"),

@@ -57,6 +57,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "removed-secret" => {
                     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": SecretId::from_random([1; 16])}])
                 }
+                "beside" => spec["Labels"]["swarm.sidecar-of"] = json!(service),
                 "started" => depend(DependencyCondition::Started),
                 "healthy" => depend(DependencyCondition::Healthy),
                 "completed" | "optional" => depend(DependencyCondition::CompletedSuccessfully),

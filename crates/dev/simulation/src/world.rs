@@ -6,6 +6,7 @@ mod deployments;
 mod faults;
 mod networks;
 mod schedules;
+mod sidecars;
 
 use crate::{
     agent::{self, PersistedState},
@@ -132,6 +133,7 @@ pub(crate) struct World {
     has_deployment: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
+    has_sidecars: bool,
     operator: Operator,
     pub(crate) now: Duration,
     pub(crate) crashes: usize,
@@ -168,6 +170,7 @@ impl World {
             has_deployment: seed % DEPLOYMENT_EVERY == 3,
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
+            has_sidecars: seed % sidecars::EVERY == 67,
             crashes: 0,
             healed_at: None,
             is_fault_free: false,
@@ -425,6 +428,7 @@ impl World {
     /// Checks that the cluster state asked for the stop. Losing managers or links must never stop a container.
     fn check_stop_was_desired(&self, host_index: usize, task: TaskId) -> Result<(), String> {
         match self.newest.task(task) {
+            Some(known) if known.primary.is_some() => sidecars::check_stop(self, host_index, known),
             Some(known) if known.desired_state <= TaskState::Running && !known.status.state.is_terminal() => {
                 Err(format!("node {host_index} stopped the container of task {task}, whose desired state is {}", known.desired_state))
             }
@@ -474,6 +478,9 @@ impl World {
         self.update_service()?;
         self.converge()?;
         self.record_event("a service update has completed".to_owned());
+        if self.has_sidecars {
+            sidecars::check_sidecars(self)?;
+        }
         if self.has_deployment {
             deployments::check_deployment(self)?;
         } else if self.hosts[0].manager_setup.has_autoscaler {

@@ -57,7 +57,7 @@ impl World {
         self.now + Duration::from_millis(100 + self.rng.below(DOWNTIME_MS_MAX) as u64)
     }
 
-    fn cut_power(&mut self, host_index: usize) {
+    pub(super) fn cut_power(&mut self, host_index: usize) {
         if !self.hosts[host_index].agent.is_up() && !self.hosts[host_index].manager.is_up() {
             return;
         }

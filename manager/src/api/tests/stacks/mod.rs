@@ -11,6 +11,7 @@ mod routes;
 mod rules;
 mod schedules;
 mod service_history;
+mod sidecars;
 mod updates;
 mod versions;
 
