@@ -41,6 +41,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-rpc", &["swarm-pki", "swarm-protocol"]),
     ("swarm-proxy", &["swarm-types", "swarm-metrics", "swarm-protocol", "swarm-routing"]),
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
+    ("swarm-volumes", &["swarm-files"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
     ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose", "swarm-routing"]),
@@ -56,6 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-template",
             "swarm-dataplane",
             "swarm-metrics",
+            "swarm-volumes",
         ],
     ),
     (
@@ -77,6 +79,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-rpc",
             "swarm-template",
             "swarm-metrics",
+            "swarm-volumes",
         ],
     ),
     ("swarm-testkit", &[]),

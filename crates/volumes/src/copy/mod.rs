@@ -1,0 +1,17 @@
+//! One pass of a move.
+//!
+//! The target stores the contents of each file under its inode number at the source. Only the final pass builds the tree, from hard links
+//! to these files. So deletions, renames and hard links need no messages, and an interrupted pass loses no progress.
+//!
+//! Invariant: the target has read each block from its own file, and its digest equals that of the source. A later pass skips the file only
+//! while its stamp proves that it is unchanged (`stamp.rs`).
+
+mod receiver;
+mod sender;
+mod stamp;
+
+pub(crate) use receiver::receive_files;
+pub(crate) use sender::send_files;
+
+/// The blocks of one comparison. The source holds them in memory.
+const WINDOW_BLOCKS: usize = 128;

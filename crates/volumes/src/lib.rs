@@ -1,0 +1,23 @@
+//! Copies, exports, imports and measures the local volumes of one node. All functions block.
+//!
+//! A manager opens a stream to the agent and sends one [`Request`]. For a move it relays the messages between two such streams.
+//!
+//! Invariants:
+//! - No access follows a symbolic link in a volume, because a container or another node chooses its target (`tree/inode.rs`).
+//! - Data arrives in a staging volume, and gets its name by one rename after it is verified and synced (`node/staging.rs`).
+//! - A move replaces only files that are unchanged since an earlier move copied them (`node/receipt.rs`).
+
+mod error;
+mod messages;
+mod tree;
+
+mod archive;
+mod copy;
+mod node;
+
+#[cfg(test)]
+mod tests;
+
+pub use error::VolumeError;
+pub use messages::{CHUNK_BYTES, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, STREAM_PATH, check_name};
+pub use node::{Container, Engine, EngineVolume, NodeVolumes};

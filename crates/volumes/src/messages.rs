@@ -1,0 +1,173 @@
+//! The messages of a volume stream. Each is a four-byte big-endian length and that many bytes of MessagePack.
+
+use crate::{
+    error::{Result, VolumeError, refused},
+    tree::{Digest, Entry},
+};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Write},
+    ops::Range,
+};
+
+/// A `POST` with an upgrade to this path of a node's gateway opens the stream.
+pub const STREAM_PATH: &str = "/swarm/volume-stream";
+/// A longer message ends the stream.
+pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// The unit in which files are compared and sent.
+pub const CHUNK_BYTES: usize = 64 << 10;
+
+pub type Labels = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Request {
+    /// `filters` has the form of the Engine API.
+    List { filters: String, with_sizes: bool },
+    /// Also removes the stopped containers of tasks that hold the volume.
+    Remove { volume: String },
+    Export { volume: String },
+    Import { volume: String, labels: Labels },
+    Send(Pass),
+    Receive(Pass),
+    /// Removes what a failed move has left on its target.
+    Abort { volume: String, attempt: u64 },
+}
+
+/// One pass of a move over the files of a volume.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Pass {
+    pub volume: String,
+    /// Grows with each move.
+    pub attempt: u64,
+    pub source_node: String,
+    /// The final pass needs a volume without writers, and installs the copy.
+    pub is_final: bool,
+    /// Whether the cluster knows the target's volume as the source of an earlier move.
+    pub replaces_kept_copy: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ListedVolume {
+    pub name: String,
+    pub driver: String,
+    pub scope: String,
+    pub mountpoint: String,
+    pub labels: Labels,
+    pub bytes: Option<u64>,
+    pub is_staging: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Message {
+    /// The first message of the manager.
+    Request(Request),
+    /// The last message of the node.
+    Outcome(Result),
+    Volumes(Vec<ListedVolume>),
+    /// The node begins an export or an import.
+    Accepted { is_in_use: bool },
+    /// A part of an archive. An empty one ends an import.
+    Archive(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The imported files are on the disk. The node waits for `Install`.
+    Staged,
+    Install,
+    /// The manager passes it to the other node of a move.
+    Copy(CopyMessage),
+}
+
+/// The source sends all of these except the two responses.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum CopyMessage {
+    Begin(Labels),
+    Batch(Vec<(Entry, Option<FileVersion>)>),
+    /// Responds to `Batch`, with an item for each file. For each that is not current, its blocks and `EndOfFile` follow.
+    States(Vec<StagedState>),
+    Compare(Vec<Range<u64>>),
+    /// Responds to `Compare`.
+    Digests(Vec<Digest>),
+    Block { offset: u64, data: ByteBuf, digest: Digest },
+    Hole(Range<u64>),
+    EndOfFile { is_stamp_reliable: bool },
+    End,
+}
+
+/// A regular file of the source.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FileVersion {
+    pub(crate) device: u64,
+    pub(crate) inode: u64,
+    pub(crate) bytes: u64,
+    /// Covers the size and the times.
+    pub(crate) stamp: Digest,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StagedState {
+    Absent,
+    Unverified,
+    Current,
+}
+
+impl Message {
+    /// Omits the length.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        rmp_serde::to_vec_named(self).expect("a message is plain data")
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self> {
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+        decoder.set_max_depth(16);
+        Self::deserialize(&mut decoder).map_err(|_| VolumeError::unexpected_message())
+    }
+}
+
+/// Accepts the names that the engine's local driver accepts.
+pub fn check_name(name: &str) -> Result {
+    let is_valid = (2..=255).contains(&name.len())
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    if is_valid { Ok(()) } else { Err(refused(format!("{name:?} is not a valid name for a local volume"))) }
+}
+
+/// The node's end of a stream.
+pub(crate) trait Channel {
+    fn send(&mut self, message: Message) -> Result;
+    fn receive(&mut self) -> Result<Message>;
+
+    fn send_copy(&mut self, message: CopyMessage) -> Result {
+        self.send(Message::Copy(message))
+    }
+
+    fn receive_copy(&mut self) -> Result<CopyMessage> {
+        if let Message::Copy(message) = self.receive()? { Ok(message) } else { Err(VolumeError::unexpected_message()) }
+    }
+}
+
+impl<S: Read + Write> Channel for S {
+    fn send(&mut self, message: Message) -> Result {
+        let bytes = message.encode();
+        if bytes.len() > MESSAGE_BYTES_MAX {
+            return Err(refused("the response of the node is too large"));
+        }
+        self.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat()).and_then(|()| self.flush()).map_err(broken)
+    }
+
+    fn receive(&mut self) -> Result<Message> {
+        let mut length = [0; 4];
+        self.read_exact(&mut length).map_err(broken)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(VolumeError::unexpected_message());
+        }
+        let mut bytes = vec![0; length];
+        self.read_exact(&mut bytes).map_err(broken)?;
+        Message::decode(&bytes)
+    }
+}
+
+fn broken(error: io::Error) -> VolumeError {
+    VolumeError::Interrupted(format!("the stream to the manager broke: {error}"))
+}

@@ -1,0 +1,84 @@
+//! What the operations need from the container engine.
+
+use crate::{
+    error::{Result, refused},
+    messages::Labels,
+};
+use serde::Deserialize;
+use std::{fs, path::PathBuf};
+use swarm_files::ignore_not_found;
+
+pub trait Engine: Send + Sync {
+    fn list_volumes(&self, filters: &str) -> Result<Vec<EngineVolume>>;
+    fn inspect_volume(&self, name: &str) -> Result<Option<EngineVolume>>;
+    /// Returns an existing volume unchanged.
+    fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume>;
+    /// Succeeds if the volume does not exist.
+    fn remove_volume(&self, name: &str) -> Result;
+    /// Includes stopped containers.
+    fn list_users(&self, volume: &str) -> Result<Vec<Container>>;
+    /// Fails if the container runs.
+    fn remove_container(&self, id: &str) -> Result;
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EngineVolume {
+    pub(crate) name: String,
+    pub(crate) driver: String,
+    pub(crate) scope: String,
+    pub(crate) mountpoint: PathBuf,
+    pub(crate) labels: Option<Labels>,
+    pub(crate) options: Option<Labels>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Container {
+    pub id: String,
+    pub name: String,
+    pub is_task: bool,
+    pub is_running: bool,
+}
+
+impl EngineVolume {
+    /// Whether the data is in the directory of the volume. With options, the engine mounts something there or sets a quota.
+    pub(super) fn is_plain(&self) -> bool {
+        self.driver == "local" && self.options.as_ref().is_none_or(Labels::is_empty)
+    }
+
+    pub(super) fn require_plain(self) -> Result<Self> {
+        if self.is_plain() { Ok(self) } else { Err(refused(format!("volume {} has a driver or driver options", self.name))) }
+    }
+
+    /// The directory is missing after a crash between the two renames that replace a kept copy.
+    pub(super) fn is_empty(&self) -> Result<bool> {
+        Ok(ignore_not_found(fs::read_dir(&self.mountpoint))?.is_none_or(|mut entries| entries.next().is_none()))
+    }
+
+    pub(super) fn labels(&self) -> Labels {
+        self.labels.clone().unwrap_or_default()
+    }
+}
+
+pub(super) fn find_plain(engine: &dyn Engine, name: &str) -> Result<Option<EngineVolume>> {
+    engine.inspect_volume(name)?.map(EngineVolume::require_plain).transpose()
+}
+
+pub(super) fn require_volume(engine: &dyn Engine, name: &str) -> Result<EngineVolume> {
+    find_plain(engine, name)?.ok_or_else(|| refused(format!("volume {name} does not exist")))
+}
+
+/// Returns the containers of tasks. A stopped standalone container counts as a user, because it may start again.
+pub(super) fn check_users(engine: &dyn Engine, volume: &str, may_tasks_run: bool) -> Result<Vec<Container>> {
+    let users = engine.list_users(volume)?;
+    match users.iter().find(|user| !user.is_task || (user.is_running && !may_tasks_run)) {
+        Some(user) => Err(refused(format!("container {} uses volume {volume}", user.name))),
+        None => Ok(users),
+    }
+}
+
+/// The history of a service keeps stopped containers, and the engine removes no volume that has one.
+pub(super) fn remove_unused(engine: &dyn Engine, volume: &str) -> Result {
+    check_users(engine, volume, false)?.iter().try_for_each(|task| engine.remove_container(&task.id))?;
+    engine.remove_volume(volume)
+}

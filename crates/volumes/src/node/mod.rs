@@ -1,0 +1,155 @@
+//! Serves the request of one stream.
+
+mod engine;
+mod list;
+mod moves;
+mod receipt;
+mod staging;
+
+pub use engine::{Container, Engine, EngineVolume};
+
+use crate::{
+    archive::{ArchiveStream, read_archive, write_archive},
+    error::{Result, VolumeError, refused},
+    messages::{Channel, Labels, Message, Pass, Request, check_name},
+    tree::{Fingerprint, TreeBuilder},
+};
+use engine::{check_users, find_plain, remove_unused, require_volume};
+use staging::{IMPORT_ATTEMPT, Staging};
+use std::{
+    collections::HashSet,
+    io::{Read, Write},
+    sync::{Condvar, Mutex},
+    time::{Duration, SystemTime},
+};
+
+/// Longer than a node needs to notice that the manager of the previous operation is gone.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+/// A staging volume is removed after this time without a pass.
+const STAGING_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+
+pub struct NodeVolumes {
+    engine: Box<dyn Engine>,
+    locked: Mutex<HashSet<String>>,
+    unlocked: Condvar,
+}
+
+impl NodeVolumes {
+    pub fn new(engine: impl Engine + 'static) -> Self {
+        Self { engine: Box::new(engine), locked: Mutex::default(), unlocked: Condvar::new() }
+    }
+
+    /// Reads a request, runs it, and sends its outcome. The returned error is for the log.
+    pub fn serve(&self, mut stream: impl Read + Write, now: SystemTime) -> Result {
+        let channel: &mut dyn Channel = &mut stream;
+        let request = match channel.receive() {
+            Ok(Message::Request(request)) => request,
+            other => return report(channel, other.and(Err(VolumeError::unexpected_message()))),
+        };
+        let _lock = match self.lock_for(&request) {
+            Ok(lock) => lock,
+            Err(error) => return report(channel, Err(error)),
+        };
+        let outcome = self.run(channel, &request, now);
+        let obsolete_staging = match (&request, &outcome) {
+            (Request::Import { volume, .. }, _) => Some(Staging::name(volume, IMPORT_ATTEMPT)),
+            (Request::Receive(pass @ Pass { is_final: true, .. }), Ok(())) | (Request::Receive(pass), Err(VolumeError::Refused(_))) => {
+                Some(Staging::name(&pass.volume, pass.attempt))
+            }
+            _ => None,
+        };
+        // The stopped tasks of a move do not wait for the removal.
+        report(channel, outcome).and(obsolete_staging.map_or(Ok(()), |name| self.engine.remove_volume(&name)))
+    }
+
+    /// Removes the staging volumes that a crash has left.
+    pub fn remove_abandoned_staging(&self, now: SystemTime) -> Result {
+        let remove = |volume: &EngineVolume| {
+            let Some(Ok(_lock)) = Staging::destination_of(volume).map(|name| self.lock(name, Duration::ZERO)) else { return Ok(()) };
+            let age = now.duration_since(volume.mountpoint.metadata()?.modified()?).unwrap_or_default();
+            if age > STAGING_LIFETIME { self.engine.remove_volume(&volume.name) } else { Ok(()) }
+        };
+        let outcomes: Vec<_> = self.engine.list_volumes("")?.iter().map(remove).collect();
+        outcomes.into_iter().collect()
+    }
+
+    fn run(&self, channel: &mut dyn Channel, request: &Request, now: SystemTime) -> Result {
+        let engine = &*self.engine;
+        match request {
+            Request::List { filters, with_sizes } => channel.send(Message::Volumes(list::list_volumes(engine, filters, *with_sizes)?)),
+            Request::Remove { volume } => remove_unused(engine, volume),
+            Request::Export { volume } => export(engine, channel, volume),
+            Request::Import { volume, labels } => import(engine, channel, volume, labels),
+            Request::Send(pass) => moves::send(engine, channel, pass, now),
+            Request::Receive(pass) => moves::receive(engine, channel, pass),
+            Request::Abort { volume, attempt } => moves::abort(engine, volume, *attempt),
+        }
+    }
+
+    fn lock_for<'a>(&'a self, request: &'a Request) -> Result<Option<VolumeLock<'a>>> {
+        match request {
+            Request::List { .. } => Ok(None),
+            Request::Export { volume } => check_name(volume).map(|()| None),
+            Request::Remove { volume }
+            | Request::Import { volume, .. }
+            | Request::Abort { volume, .. }
+            | Request::Send(Pass { volume, .. })
+            | Request::Receive(Pass { volume, .. }) => check_name(volume).and_then(|()| self.lock(volume, LOCK_TIMEOUT)).map(Some),
+        }
+    }
+
+    fn lock<'a>(&'a self, volume: &'a str, time_limit: Duration) -> Result<VolumeLock<'a>> {
+        let locked = self.locked.lock().expect("the lock is not poisoned");
+        let waited = self.unlocked.wait_timeout_while(locked, time_limit, |locked| locked.contains(volume));
+        match waited.expect("the lock is not poisoned").0.insert(volume.to_owned()) {
+            true => Ok(VolumeLock(self, volume)),
+            false => Err(VolumeError::Interrupted(format!("another operation uses volume {volume}"))),
+        }
+    }
+}
+
+struct VolumeLock<'a>(&'a NodeVolumes, &'a str);
+
+impl Drop for VolumeLock<'_> {
+    fn drop(&mut self) {
+        self.0.locked.lock().expect("the lock is not poisoned").remove(self.1);
+        self.0.unlocked.notify_all();
+    }
+}
+
+fn report(channel: &mut dyn Channel, outcome: Result) -> Result {
+    outcome.clone().and(channel.send(Message::Outcome(outcome)))
+}
+
+fn export(engine: &dyn Engine, channel: &mut dyn Channel, name: &str) -> Result {
+    let volume = require_volume(engine, name)?;
+    let is_in_use = engine.list_users(name)?.iter().any(|user| user.is_running);
+    channel.send(Message::Accepted { is_in_use })?;
+    // The client was told that the archive is consistent, but a container may start or the volume may be removed.
+    let fingerprint = || (!is_in_use).then(|| Fingerprint::of(&volume.mountpoint)).transpose();
+    let before = fingerprint()?;
+    write_archive(&volume.mountpoint, ArchiveStream::new(channel), || match fingerprint()? == before {
+        true => Ok(()),
+        false => Err(refused(format!("volume {name} changed during the export"))),
+    })
+}
+
+fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &Labels) -> Result {
+    let require_vacant = || {
+        let Some(volume) = find_plain(engine, name)? else { return Ok(()) };
+        check_users(engine, name, false)?;
+        if !labels.is_empty() && volume.labels() != *labels {
+            return Err(refused(format!("volume {name} exists with other labels")));
+        }
+        if volume.is_empty()? { Ok(()) } else { Err(refused(format!("volume {name} is not empty"))) }
+    };
+    require_vacant()?;
+    let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
+    channel.send(Message::Accepted { is_in_use: false })?;
+    read_archive(&mut ArchiveStream::new(channel), &TreeBuilder::create(&staging.tree)?)?;
+    staging.sync()?;
+    require_vacant()?;
+    channel.send(Message::Staged)?;
+    let Message::Install = channel.receive()? else { return Err(VolumeError::unexpected_message()) };
+    staging.install(engine, name, labels, |_| require_vacant())
+}

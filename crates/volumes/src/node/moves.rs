@@ -1,0 +1,104 @@
+//! The checks around a pass, and the installation of the copy.
+
+use super::{
+    engine::{Engine, EngineVolume, check_users, find_plain, remove_unused, require_volume},
+    receipt::Receipt,
+    staging::{Staging, sync_volume},
+};
+use crate::{
+    copy::{receive_files, send_files},
+    error::{Result, VolumeError, refused},
+    messages::{Channel, CopyMessage, Labels, Pass},
+    tree::{Fingerprint, TreeBuilder},
+};
+use std::{io::ErrorKind, time::SystemTime};
+
+pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, now: SystemTime) -> Result {
+    let volume = require_volume(engine, &pass.volume)?;
+    check_users(engine, &pass.volume, !pass.is_final)?;
+    let require_unchanged = |receipt: &Receipt| match receipt.matches(&volume)? {
+        true => Ok(()),
+        false => Err(refused(format!("a process changed volume {} after its tasks had stopped", pass.volume))),
+    };
+    // The target may already have installed this attempt.
+    if let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == pass.attempt) {
+        require_unchanged(&receipt)?;
+    }
+    channel.send_copy(CopyMessage::Begin(volume.labels()))?;
+    let fingerprint = send_files(channel, &volume.mountpoint, now)?;
+    if pass.is_final {
+        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint };
+        require_unchanged(&receipt)?;
+        check_users(engine, &pass.volume, false)?;
+        match receipt.write(&volume) {
+            // A full or damaged disk is a reason to move. Without the receipt, no later move replaces this copy.
+            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::ReadOnlyFilesystem) => {}
+            written => written?,
+        }
+    }
+    channel.send_copy(CopyMessage::End)
+}
+
+pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass) -> Result {
+    let CopyMessage::Begin(labels) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
+    if let Destination::Installed(volume) = check_destination(engine, pass, &labels)? {
+        return sync_volume(&volume);
+    }
+    let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
+    let tree = pass.is_final.then(|| TreeBuilder::create(&staging.tree)).transpose()?;
+    let received = receive_files(channel, &staging.root, tree.as_ref());
+    // An interrupted pass syncs too, because the next one would not learn of its write errors.
+    staging.touch().and_then(|()| staging.sync()).and(received)?;
+    if !pass.is_final {
+        return Ok(());
+    }
+    let received_from = Some(pass.source_node.clone());
+    let receipt = Receipt { attempt: pass.attempt, received_from, fingerprint: Fingerprint::of(&staging.tree)? };
+    if let Destination::Outdated(volume) = check_destination(engine, pass, &labels)? {
+        staging.take_files_of(&volume)?;
+    }
+    staging.install(engine, &pass.volume, &labels, |volume| Ok(receipt.write(volume)?))
+}
+
+pub(super) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
+    engine.remove_volume(&Staging::name(name, attempt))?;
+    if let Some(volume) = engine.inspect_volume(name)?.filter(EngineVolume::is_plain)
+        && let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == attempt && receipt.received_from.is_some())
+        && (volume.is_empty()? || receipt.matches(&volume)?)
+    {
+        remove_unused(engine, name)?;
+    }
+    Ok(())
+}
+
+/// What the target has under the name of the volume.
+enum Destination {
+    Vacant,
+    /// An unchanged copy from an earlier move.
+    Outdated(EngineVolume),
+    /// The result of this attempt.
+    Installed(EngineVolume),
+}
+
+fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Result<Destination> {
+    let name = &pass.volume;
+    let Some(volume) = find_plain(engine, name)? else { return Ok(Destination::Vacant) };
+    check_users(engine, name, false)?;
+    let occupied = |reason| Err(refused(format!("{reason}; export it if you need it, and remove it with \"swarm volume rm --node\"")));
+    // The engine cannot change labels, and they decide which stack may mount the volume.
+    if volume.labels() != *labels {
+        return occupied(format!("another volume {name} exists, with other labels"));
+    }
+    let is_related = |receipt: &Receipt| {
+        receipt.attempt <= pass.attempt && receipt.received_from.as_ref().map_or(pass.replaces_kept_copy, |node| *node == pass.source_node)
+    };
+    match Receipt::read(&volume)?.filter(is_related) {
+        Some(receipt) if receipt.matches(&volume)? => {
+            let is_installed = receipt.attempt == pass.attempt && receipt.received_from.is_some();
+            Ok(if is_installed { Destination::Installed(volume) } else { Destination::Outdated(volume) })
+        }
+        _ if volume.is_empty()? => Ok(Destination::Vacant),
+        Some(_) => occupied(format!("the copy of volume {name} has changed since the last move")),
+        None => occupied(format!("another volume {name} exists")),
+    }
+}

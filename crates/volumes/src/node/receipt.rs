@@ -1,0 +1,35 @@
+//! Records the last move of a volume on both nodes. The file is beside the data, so containers do not see it and the engine removes it.
+
+use super::engine::EngineVolume;
+use crate::{error::Result, tree::Fingerprint};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
+
+const FILE_NAME: &str = "swarm-move";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Receipt {
+    pub(super) attempt: u64,
+    /// `None` on the source.
+    pub(super) received_from: Option<String>,
+    pub(super) fingerprint: Fingerprint,
+}
+
+impl Receipt {
+    /// A damaged receipt counts as none, which protects the volume.
+    pub(super) fn read(volume: &EngineVolume) -> Result<Option<Self>> {
+        let bytes = ignore_not_found(fs::read(volume.mountpoint.with_file_name(FILE_NAME)))?;
+        Ok(bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()))
+    }
+
+    pub(super) fn write(&self, volume: &EngineVolume) -> std::io::Result<()> {
+        let bytes = rmp_serde::to_vec_named(self).expect("a receipt is plain data");
+        replace_file(&volume.mountpoint.with_file_name(FILE_NAME), &bytes, FileMode::Private, Durability::Synced)
+    }
+
+    /// Whether the volume is unchanged since the move.
+    pub(super) fn matches(&self, volume: &EngineVolume) -> Result<bool> {
+        Ok(volume.mountpoint.try_exists()? && Fingerprint::of(&volume.mountpoint)? == self.fingerprint)
+    }
+}

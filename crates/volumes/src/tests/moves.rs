@@ -1,0 +1,183 @@
+use super::*;
+use crate::messages::CopyMessage;
+use std::{net::Shutdown, os::fd::AsRawFd as _};
+
+fn final_pass(attempt: u64) -> Pass {
+    Pass { volume: NAME.into(), attempt, source_node: "source".into(), is_final: true, replaces_kept_copy: false }
+}
+
+fn warm_pass() -> Pass {
+    Pass { is_final: false, ..final_pass(1) }
+}
+
+/// `filter` sees each message of the source, and breaks the streams by returning false.
+fn relay(source: &Node, target: &Node, pass: Pass, mut filter: impl FnMut(&mut CopyMessage) -> bool) -> Result {
+    let forward = |mut from: &UnixStream, mut to: &UnixStream, filter: &mut dyn FnMut(&mut CopyMessage) -> bool| {
+        while from.receive_copy().is_ok_and(|mut message| filter(&mut message) && to.send_copy(message).is_ok()) {}
+        to.shutdown(Shutdown::Write).unwrap();
+    };
+    let mut received = Ok(());
+    let sent = source.call(Request::Send(pass.clone()), |sender| {
+        received = target.call(Request::Receive(pass), |receiver| {
+            thread::scope(|scope| {
+                scope.spawn(|| forward(receiver, sender, &mut |_| true));
+                forward(sender, receiver, &mut filter);
+            });
+        });
+    });
+    if matches!(sent, Err(VolumeError::Refused(_))) { sent } else { received }
+}
+
+/// Returns the number of blocks.
+fn copy(source: &Node, target: &Node, pass: Pass) -> Result<usize> {
+    let mut blocks = 0;
+    relay(source, target, pass, |message| {
+        blocks += usize::from(matches!(message, CopyMessage::Block { .. }));
+        true
+    })?;
+    Ok(blocks)
+}
+
+#[test]
+fn a_move_keeps_every_property_and_follows_every_change() {
+    let source = Node::with_every_kind_of_file();
+    let target = Node::new();
+    source.shell("mkdir gone many; touch gone/x kind; seq 9 >short; echo 1 >one; ln one two; for n in $(seq 300); do ln hard many/$n; done");
+    copy(&source, &target, warm_pass()).unwrap();
+    assert!(!target.data().exists());
+    source.shell("rm -r gone kind two; mkdir kind; ln -s dir gone; echo 22 >two; echo >short; : >numbers; truncate -s 1M numbers");
+    let files = source.files();
+    copy(&source, &target, final_pass(1)).unwrap();
+    assert_eq!([target.files(), source.files()], [files.clone(), files]);
+    assert!(target.data().join("sparse").metadata().unwrap().blocks() <= source.data().join("sparse").metadata().unwrap().blocks());
+    assert_eq!(target.names(), [NAME]);
+    assert_eq!(target.engine.inspect_volume(NAME).unwrap().unwrap().labels.unwrap()["stack"], "shop");
+    assert_eq!(copy(&source, &target, final_pass(1)), Ok(0));
+}
+
+#[test]
+fn only_the_changed_block_of_a_renamed_file_with_its_old_time_is_sent() {
+    let source = Node::with_files("head -c 9M /dev/urandom >large; touch -d @5 large; seq 9 >other");
+    let target = Node::new();
+    copy(&source, &target, warm_pass()).unwrap();
+    let changed_at = source.shell("stat -c %z large");
+    while source.shell("touch -d @5 large; stat -c %z large") == changed_at {}
+    source.shell("echo changed | dd of=large bs=1 seek=9000000 conv=notrunc; touch -d @5 large; mv large renamed");
+    assert_eq!(copy(&source, &target, final_pass(1)), Ok(1));
+    assert_eq!(target.files(), source.files());
+}
+
+#[test]
+fn a_store_to_a_dirty_mapped_page_is_copied() {
+    let source = Node::with_files("printf 0 >mapped");
+    let target = Node::new();
+    let file = fs::File::options().read(true).write(true).open(source.data().join("mapped")).unwrap();
+    // SAFETY: the kernel chooses the address.
+    let page = unsafe { libc::mmap(std::ptr::null_mut(), 1, libc::PROT_WRITE, libc::MAP_SHARED, file.as_raw_fd(), 0) };
+    assert_ne!(page, libc::MAP_FAILED);
+    drop(file);
+    for (byte, pass) in [(b'1', warm_pass()), (b'2', final_pass(1))] {
+        // SAFETY: the page stays mapped, and the file has this byte.
+        unsafe { page.cast::<u8>().write_volatile(byte) };
+        copy(&source, &target, pass).unwrap();
+    }
+    assert_eq!(target.shell("cat mapped"), b"2");
+}
+
+#[test]
+fn the_stamp_of_a_recently_changed_file_does_not_count() {
+    let now = SystemTime::now();
+    let source = Node { now, ..Node::with_files("echo 1 >a") };
+    relay(&source, &Node::new(), warm_pass(), |message| !matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: true })).unwrap();
+}
+
+#[test]
+fn a_pass_that_breaks_at_any_message_installs_nothing_and_can_be_repeated() {
+    for count in 0.. {
+        let source = Node::with_files("seq 20000 >a");
+        let target = Node::new();
+        copy(&source, &target, warm_pass()).unwrap();
+        source.shell("seq 2 20000 >a");
+        let mut remaining = 0..count;
+        let Err(error) = relay(&source, &target, final_pass(1), |_| remaining.next().is_some()) else { break };
+        assert!(matches!(error, VolumeError::Interrupted(_)) && !target.data().exists(), "{error}");
+        copy(&source, &target, final_pass(1)).unwrap();
+        assert_eq!(target.files(), source.files());
+    }
+}
+
+#[test]
+fn a_damaged_block_a_path_outside_or_a_late_write_fails_the_move() {
+    let source = Node::with_files("echo 1 >a");
+    let target = Node::new();
+    for (attempt, reason) in (1..).zip(["differs from the source", "leads through", "after its tasks had stopped"]) {
+        let result = relay(&source, &target, final_pass(attempt), |message| {
+            match (attempt, message) {
+                (1, CopyMessage::Block { data, .. }) => data[0] = b'2',
+                (2, CopyMessage::Batch(entries)) => entries[1].0.path = b"../a".to_vec().into(),
+                (3, CopyMessage::Batch(_)) => drop(source.shell("echo 2 >>a")),
+                _ => {}
+            }
+            true
+        });
+        assert_refused(result, reason);
+        assert!(!target.data().exists());
+    }
+}
+
+#[test]
+fn a_move_replaces_only_an_unchanged_kept_copy() {
+    let first = Node::with_files("echo 1 >a");
+    let second = Node::new();
+    let back = |attempt| Pass { replaces_kept_copy: true, ..final_pass(attempt) };
+    assert_refused(copy(&first, &Node::with_files("touch own"), back(1)), "another volume data exists");
+    copy(&first, &second, final_pass(2)).unwrap();
+    second.shell("mv a b");
+    assert_refused(copy(&second, &first, final_pass(3)), "another volume data exists");
+    assert_refused(copy(&second, &first, back(1)), "another volume data exists");
+    copy(&second, &first, back(4)).unwrap();
+    assert_eq!(first.shell("ls"), b"b\n");
+    second.shell("echo 2 >>b");
+    assert_refused(copy(&first, &second, back(5)), "has changed since the last move");
+    // As after a crash between the two renames.
+    fs::remove_dir_all(second.data()).unwrap();
+    copy(&first, &second, back(6)).unwrap();
+    assert_eq!(second.files(), first.files());
+}
+
+#[test]
+fn only_the_tasks_of_the_source_may_run_and_only_before_the_final_pass() {
+    let source = Node::with_files("touch a");
+    let target = Node::with_files("");
+    source.set_user(false, false);
+    assert_refused(copy(&source, &target, warm_pass()), "container db uses");
+    source.set_user(true, true);
+    copy(&source, &target, warm_pass()).unwrap();
+    assert_refused(copy(&source, &target, final_pass(1)), "container db uses");
+    target.set_user(true, true);
+    assert_refused(copy(&source, &target, warm_pass()), "container db uses");
+}
+
+#[test]
+fn an_abort_removes_only_the_unchanged_copy_of_its_attempt() {
+    let source = Node::with_files("touch a");
+    let target = Node::new();
+    let abort = |node: &Node, attempt| node.call(Request::Abort { volume: NAME.into(), attempt }, |_| ()).map(|()| node.names().len());
+    copy(&source, &target, warm_pass()).unwrap();
+    assert_eq!(abort(&target, 1), Ok(0));
+    copy(&source, &target, final_pass(2)).unwrap();
+    assert_eq!([abort(&source, 2), abort(&target, 1), abort(&target, 2)], [Ok(1), Ok(1), Ok(0)]);
+    copy(&source, &target, final_pass(3)).unwrap();
+    target.shell("touch b");
+    assert_eq!(abort(&target, 3), Ok(1));
+}
+
+#[test]
+fn an_abandoned_staging_volume_is_removed_after_a_day() {
+    let target = Node::with_files("");
+    copy(&Node::with_files("touch a"), &target, warm_pass()).unwrap();
+    for (hours, count) in [(1, 2), (25, 1)] {
+        target.volumes.remove_abandoned_staging(SystemTime::now() + Duration::from_secs(hours * 3600)).unwrap();
+        assert_eq!(target.names().len(), count);
+    }
+}

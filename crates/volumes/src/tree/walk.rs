@@ -1,0 +1,78 @@
+//! Visits the files of a tree, and detects that a tree has changed.
+
+use super::inode::Inode;
+use crate::error::{Result, VolumeError, refused};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use std::{
+    fs,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    path::Path,
+};
+use swarm_files::ignore_not_found;
+
+/// Bounds the stack and the open descriptors. A deeper tree fails the operation.
+pub(super) const DEPTH_MAX: usize = 200;
+
+pub(crate) type Digest = serde_bytes::ByteArray<32>;
+type Visitor<'a> = dyn FnMut(&[u8], &Inode) -> Result + 'a;
+
+pub(crate) fn digest(data: &[u8]) -> Digest {
+    Digest::new(Sha256::digest(data).into())
+}
+
+/// Returns 128 bits of the digest of `data`.
+pub(crate) fn short_hex(data: &[u8]) -> String {
+    format!("{:032x}", short_digest(data))
+}
+
+fn short_digest(data: &[u8]) -> u128 {
+    u128::from_be_bytes(*digest(data).first_chunk().expect("a digest has 32 bytes"))
+}
+
+/// Visits each directory before its entries. Skips the files that vanish meanwhile.
+pub(crate) fn walk(root: &Path, visit: &mut Visitor<'_>) -> Result {
+    walk_from(&[], &Inode::root(root)?, 0, visit)
+}
+
+fn walk_from(path: &[u8], inode: &Inode, depth: usize, visit: &mut Visitor<'_>) -> Result {
+    if depth > DEPTH_MAX {
+        return Err(refused(format!("the volume has more than {DEPTH_MAX} levels of directories")));
+    }
+    visit(path, inode)?;
+    if !inode.metadata.is_dir() {
+        return Ok(());
+    }
+    let failed = |error| VolumeError::from(error).at(path);
+    for entry in fs::read_dir(inode.path()).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        if let Some(child) = ignore_not_found(inode.child(name.as_bytes())).map_err(failed)? {
+            let separator: &[u8] = if path.is_empty() { b"" } else { b"/" };
+            walk_from(&[path, separator, name.as_bytes()].concat(), &child, depth + 1, visit)?;
+        }
+    }
+    Ok(())
+}
+
+/// Covers the names, inodes, sizes and change times of a tree on one host, in any order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fingerprint(u128);
+
+impl Fingerprint {
+    pub(crate) fn of(root: &Path) -> Result<Self> {
+        let mut fingerprint = Self::default();
+        walk(root, &mut |path, inode| {
+            fingerprint.add(path, inode);
+            Ok(())
+        })?;
+        Ok(fingerprint)
+    }
+
+    pub(crate) fn add(&mut self, path: &[u8], Inode { metadata, .. }: &Inode) {
+        // The installation renames the root, which changes its time.
+        let version = (!path.is_empty()).then(|| (metadata.len(), metadata.ctime(), metadata.ctime_nsec()));
+        let (bytes, seconds, nanos) = version.unwrap_or_default();
+        let numbers = format!("{} {bytes} {seconds} {nanos} ", metadata.ino());
+        self.0 = self.0.wrapping_add(short_digest(&[numbers.as_bytes(), path].concat()));
+    }
+}
