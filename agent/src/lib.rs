@@ -34,6 +34,7 @@ mod metrics;
 pub mod network;
 pub mod session;
 pub mod supervisor;
+mod volumes;
 pub mod worker;
 
 mod host_context;

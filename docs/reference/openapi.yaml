@@ -89,6 +89,114 @@ paths:
         "400": {$ref: "#/components/responses/Error"}
         "403": {$ref: "#/components/responses/Error"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/volumes:
+    get:
+      operationId: listClusterVolumes
+      x-served-by: manager
+      summary: List the volumes of all nodes
+      description: Asks the nodes. Without filters it adds the recorded volumes that no node has listed.
+      parameters:
+        - {name: filters, in: query, description: As for `GET /volumes`., schema: {type: string}}
+        - {name: size, in: query, description: Measures for five seconds at most., schema: {type: boolean}}
+      responses:
+        "200":
+          description: One item for each volume and node, and a warning for each node without a list.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Warnings: {type: array, items: {type: string}}
+                  Volumes:
+                    type: array
+                    items:
+                      type: object
+                      description: Also has Docker's `Name`, `Driver`, `Scope`, `Mountpoint` and `Labels`.
+                      properties:
+                        NodeID: {type: string}
+                        Node: {type: string, description: The hostname.}
+                        Size: {type: [integer, "null"], description: The bytes of all files.}
+                        Services: {type: array, items: {type: string}}
+                        State:
+                          enum: ["", moving, incomplete, missing, unreachable, kept copy, "kept copy, missing", "kept copy, unreachable"]
+        "403": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/Error"}
+  /swarm/volumes/{id}:
+    delete:
+      operationId: removeVolumeCopy
+      x-served-by: manager
+      summary: Remove a volume from one node and from the records
+      description: Also removes the stopped containers of tasks that hold the volume.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: node, in: query, required: true, description: A hostname or an id., schema: {type: string}}
+        - {name: force, in: query, description: Accepts a missing volume., schema: {type: boolean}}
+      responses:
+        "204": {description: The volume is removed.}
+        "400": {$ref: "#/components/responses/Error"}
+        "404": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/Error"}
+  /swarm/volumes/{id}/export:
+    post:
+      operationId: exportVolume
+      x-served-by: manager
+      summary: Read a volume as a tar archive
+      description: A failure breaks the response before the end of the archive.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: node, in: query, description: The default is the only node with the volume., schema: {type: string}}
+      responses:
+        "200":
+          description: The archive.
+          headers:
+            Swarm-Volume-In-Use: {description: Whether a container runs with the volume., schema: {type: boolean}}
+          content:
+            application/x-tar:
+              schema: {type: string, format: binary}
+        "404": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/Error"}
+  /swarm/volumes/{id}/import:
+    post:
+      operationId: importVolume
+      x-served-by: manager
+      summary: Fill a new or empty volume from a tar archive
+      description: The volume gets all files or none. The cluster records its node.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
+        - {name: node, in: query, description: The default is the only node with the volume or else this manager., schema: {type: string}}
+        - {name: labels, in: query, description: A JSON object., schema: {type: string}}
+      requestBody:
+        content:
+          application/x-tar:
+            schema: {type: string, format: binary}
+      responses:
+        "200":
+          description: The files are on the disk.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Node: {type: string, description: The hostname.}
+                  Warnings: {type: array, items: {type: string}}
+        "400": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/Error"}
+  /swarm/volume-imports:
+    post:
+      operationId: recordVolumeImport
+      x-served-by: manager
+      summary: Record the node of an imported volume
+      description: Only managers call it. The API port does not serve it.
+      parameters:
+        - {name: volume, in: query, required: true, description: The name., schema: {type: string}}
+        - {name: node, in: query, required: true, description: The id., schema: {type: string}}
+      responses:
+        "200": {description: The record is stored.}
+        "409": {$ref: "#/components/responses/Error"}
+        "503": {$ref: "#/components/responses/Error"}
   /swarm/login:
     post:
       operationId: login

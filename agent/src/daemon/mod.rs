@@ -23,6 +23,7 @@ use crate::{
     network::{EngineNetworks, NetworkError, Networks, driver_name},
     node::Node,
     paths::Paths,
+    volumes::Volumes,
 };
 use description::DescriptionLoop;
 use futures_util::{FutureExt as _, StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
@@ -161,7 +162,10 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let (node, node_loop) = Node::start(host).await?;
     let mut node_loop = tokio::spawn(node_loop);
 
-    let services = NodeServices { networks: Some(networks), doctor: Some(doctor), images: Some(images), task_files };
+    let volumes = Volumes::new(config.docker_host.clone());
+    loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
+    let services =
+        NodeServices { networks: Some(networks), doctor: Some(doctor), images: Some(images), task_files, volumes: Some(volumes) };
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
     critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {

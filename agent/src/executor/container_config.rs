@@ -68,6 +68,8 @@ pub struct ContainerConfig {
     pub service_name: String,
     pub stack: Option<String>,
     pub restriction: Option<Arc<Restriction>>,
+    /// The engine must not create these volumes.
+    pub existing_volumes: Vec<String>,
     /// See [`container_name`].
     pub name: String,
     /// All templates are expanded.
@@ -145,6 +147,7 @@ impl ContainerConfig {
             service_id: shared.service_id,
             service_name: shared.service_name.clone(),
             stack: stack_of(&shared.service_labels).map(str::to_owned),
+            existing_volumes: task.existing_volumes.clone(),
             restriction: task.restriction.clone(),
             name: container_name(task, shared, node_id),
             spec,

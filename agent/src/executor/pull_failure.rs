@@ -4,13 +4,14 @@
 pub struct PullFailure {
     cause: String,
     details: String,
+    pub(crate) has_local_copy: bool,
 }
 
 impl PullFailure {
     /// Takes the engine's text of a failed pull.
     #[must_use]
     pub fn new(text: String) -> Self {
-        Self { cause: root_cause(&text).to_owned(), details: text }
+        Self { cause: root_cause(&text).to_owned(), details: text, has_local_copy: false }
     }
 
     /// Adds the reason why the other nodes did not help, which says more than the absence of a local image from a registry.
@@ -22,6 +23,11 @@ impl PullFailure {
     #[must_use]
     pub fn with_note(self, note: &str) -> Self {
         Self { details: format!("{}; {note}", self.details), ..self }
+    }
+
+    #[must_use]
+    pub fn with_local_copy(self, has_local_copy: bool) -> Self {
+        Self { has_local_copy, ..self }
     }
 
     /// `missing` is the engine's text about the missing image.

@@ -4,7 +4,7 @@ use super::{
     backends::{engine::Engine, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
-    host::{HostApi, ImagePinning, build_image},
+    host::{HostApi, ImagePinning, accept_volume_stream, build_image},
     http::{
         body,
         connection::serve_connection,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     backend::ByteStream, doctor::Doctor, executor::docker::TaskFiles, images::Images, listener::Listener, membership::Membership,
-    network::Networks,
+    network::Networks, volumes::Volumes,
 };
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -37,6 +37,7 @@ pub struct NodeServices {
     pub(crate) doctor: Option<Arc<Doctor>>,
     pub(crate) images: Option<Images>,
     pub(crate) task_files: Option<TaskFiles>,
+    pub(crate) volumes: Option<Volumes>,
 }
 
 pub struct Gateway {
@@ -48,6 +49,7 @@ pub struct Gateway {
     host: HostApi,
     pinning: ImagePinning,
     node: NodeApi,
+    volumes: Option<Volumes>,
     creation_times: CreationTimes,
     placement_lock: Mutex<Option<LastSurvey>>,
 }
@@ -66,7 +68,7 @@ struct Call<'a> {
 impl Gateway {
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf, services: NodeServices) -> Arc<Self> {
-        let NodeServices { networks, doctor, images, task_files } = services;
+        let NodeServices { networks, doctor, images, task_files, volumes } = services;
         let manager = ManagerClient::new(manager_socket, membership.clone());
         let networks = NetworkApi { engine: engine.clone(), manager: manager.clone(), membership: membership.clone(), networks };
         Arc::new(Self {
@@ -77,6 +79,7 @@ impl Gateway {
             host: HostApi { engine: engine.clone(), manager: manager.clone(), membership, networks: networks.clone(), doctor },
             creation_times: CreationTimes::default(),
             placement_lock: Mutex::default(),
+            volumes,
             engine,
             manager,
             networks,
@@ -193,6 +196,7 @@ impl Gateway {
             Handler::DiskUsageWithTimes => creation_times.add_to(engine, containers.disk_usage(target)).await,
             Handler::Survey => node.survey(request).await,
             Handler::FetchImage => node.fetch_image(request).await,
+            Handler::VolumeStream => Ok(accept_volume_stream(self.volumes.clone().ok_or_else(status::page_not_found)?, request)),
             Handler::Merge(merged) => self.cluster(call).serve_merged(merged, &request.into_parts().0.method, target).await,
             Handler::EventsOfAllNodes => self.cluster(call).nodes.events(target).await,
             Handler::NetworkOfAllNodes => self.cluster(call).inspect_network(request, target).await,

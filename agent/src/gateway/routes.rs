@@ -171,6 +171,7 @@ const ROUTES: &[Route] = &[
     route("POST", "/build/prune", NODE, Admin, Engine),
     route("POST", "/build/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
     // Volumes.
+    route("POST", swarm_volumes::STREAM_PATH, NODE, Admin, VolumeStream),
     route("GET", "/volumes", HOST_NODE, Read, Engine),
     route("GET", "/volumes", CLUSTER, Read, Merge(MergedRequest::Volumes)),
     route("GET", "/volumes/{name}", HOST_NODE, Read, Engine),
@@ -267,6 +268,7 @@ pub(super) enum Handler {
     DiskUsageWithTimes,
     Survey,
     FetchImage,
+    VolumeStream,
     Merge(MergedRequest),
     EventsOfAllNodes,
     NetworkOfAllNodes,

@@ -46,6 +46,8 @@ pub(super) struct Directive {
     pub(super) halt: bool,
     /// Replaces the task's first template. A reload changes the versions of its secrets and configs this way.
     pub(super) spec: Option<Arc<SharedSpec>>,
+    /// Replaces `awaits_volumes` and `existing_volumes` of the first assignment. A move changes them.
+    pub(super) volumes: Option<(bool, Vec<String>)>,
 }
 
 #[derive(Debug)]
@@ -126,6 +128,9 @@ impl Actor {
             if let Some(((_, spec), assigned)) = self.template.as_mut().zip(directive.spec) {
                 *spec = assigned;
             }
+            if let Some(((task, _), volumes)) = self.template.as_mut().zip(directive.volumes) {
+                (task.awaits_volumes, task.existing_volumes) = volumes;
+            }
             if self.record.catch_up(directive.recorded) {
                 self.report_record().await;
             }
@@ -139,6 +144,7 @@ impl Actor {
                 goal: directive.goal,
                 observed: &self.observed,
                 reported_exit_code: directive.reported_exit_code,
+                awaits_volumes: self.awaits_volumes(),
                 image_ready: progress.image == ImageState::EnsuredWith(self.registry_auth()),
                 start_blocked: !directive.may_start,
                 has_assignment,
@@ -222,7 +228,7 @@ impl Actor {
                 ensured = &mut ensured => {
                     progress.pull_failure = ensured.map_err(StepError::classify)?;
                     progress.image = ImageState::EnsuredWith(config.registry_auth.clone());
-                    return Ok(());
+                    return self.require_image_before_move(progress, &config.spec.image);
                 }
                 () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             }
@@ -230,6 +236,20 @@ impl Actor {
                 self.record.status.message = message;
                 self.report_record().await;
             }
+        }
+    }
+
+    fn awaits_volumes(&self) -> bool {
+        self.template.as_ref().is_some_and(|(task, _)| task.awaits_volumes)
+    }
+
+    /// The creation of the container would reveal a missing image only after the move has stopped the previous task.
+    fn require_image_before_move(&self, progress: &LoopState, image: &str) -> Result<(), StepError> {
+        match &progress.pull_failure {
+            Some(failure) if self.awaits_volumes() && !failure.has_local_copy && !self.credentials_may_help(progress) => {
+                Err(StepError::Final { message: None, text: failure.describe(&format!("No such image: {image}")) })
+            }
+            _ => Ok(()),
         }
     }
 

@@ -344,7 +344,10 @@ impl Reconciler {
             let desired = task.desired_state;
             let recorded = task.recorded_state;
             if let Some(entry) = self.tasks.get(&id) {
-                entry.directives.send_modify(|directive| directive.spec = self.view.specs.get(&task.spec).cloned());
+                entry.directives.send_modify(|directive| {
+                    directive.spec = self.view.specs.get(&task.spec).cloned();
+                    directive.volumes = Some((task.awaits_volumes, task.existing_volumes.clone()));
+                });
             }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }
@@ -378,8 +381,17 @@ impl Reconciler {
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
         self.has_sidecars |= record.primary.is_some();
         let role = if record.primary.is_some() { GroupRole::Sidecar(Arc::default()) } else { GroupRole::Alone };
-        let directive =
-            Directive { goal, role, recorded, change_count: 0, reported_exit_code: None, may_start: false, halt: false, spec: None };
+        let directive = Directive {
+            goal,
+            role,
+            recorded,
+            change_count: 0,
+            reported_exit_code: None,
+            may_start: false,
+            halt: false,
+            spec: None,
+            volumes: None,
+        };
         let (directives, _) = watch::channel(directive);
         let entry =
             TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };

@@ -57,6 +57,8 @@ pub(crate) struct StepInput<'a> {
     /// Comes from the container's `die` event.
     pub(crate) reported_exit_code: Option<i64>,
     pub(crate) image_ready: bool,
+    /// A move has yet to bring a volume, which the creation of the container would create empty.
+    pub(crate) awaits_volumes: bool,
     /// A container that must stop first may still run.
     pub(crate) start_blocked: bool,
     /// A manager has sent this process an assignment, so a failed task can be replaced.
@@ -129,8 +131,12 @@ fn stop_if_running(observed: &Observation, stopped: Action, missing: Action) -> 
 fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     match input.observed {
         Observation::Unknown | Observation::Stale => Action::Inspect,
-        Observation::Missing if input.image_ready => Action::Create,
-        Observation::Missing => Action::EnsureImage,
+        Observation::Missing if !input.image_ready => Action::EnsureImage,
+        Observation::Missing if !input.awaits_volumes => Action::Create,
+        Observation::Missing if record.status.state < TaskState::Ready => {
+            Action::Transition(Transition::to(TaskState::Ready, "waiting for its volumes"))
+        }
+        Observation::Missing => Action::Wait,
         Observation::Present(container) => match &container.phase {
             Phase::Created if record.status.state < TaskState::Ready => Action::Transition(Transition::to(TaskState::Ready, "prepared")),
             Phase::Created if input.goal == TaskGoal::Ready || input.start_blocked => Action::Wait,

@@ -14,6 +14,7 @@ mod place;
 mod proxy;
 mod ps;
 mod services;
+mod volume;
 mod web;
 mod writes;
 
@@ -51,6 +52,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     services::logs::BENCHMARK,
     exec::BENCHMARK,
     images::BENCHMARK,
+    volume::BENCHMARK,
     ps::BENCHMARK,
     backup::BENCHMARK,
     metrics::BENCHMARK,

@@ -1,33 +1,31 @@
 //! The `volume` commands. Volumes belong to the engine of one host.
 
+mod archive;
+mod list;
 pub(crate) mod moves;
 mod records;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
-use crate::output::{print_line, warn};
+use crate::output::print_line;
 use crate::prune::{PruneFlags, PruneTarget, print_reclaimed, prune_objects};
-use crate::query::{Filters, escape};
+use crate::query::escape;
 use crate::render::inspect::{InspectFormat, InspectOutput};
-use crate::render::list::{INSPECT_FORMAT_HELP, ListFlags, print_rows};
+use crate::render::list::INSPECT_FORMAT_HELP;
 use crate::service::flags::parse;
-use serde::Deserialize;
-use std::collections::BTreeMap;
-use swarm_template::{Formats, Header, Row, natural};
-
-const FORMATS: Formats = Formats {
-    table: "table {{.Driver}}\t{{.Name}}",
-    raw: Some("name: {{.Name}}\ndriver: {{.Driver}}\n"),
-    raw_quiet: Some("name: {{.Name}}"),
-    quiet: "{{.Name}}",
-};
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum VolumeCommand {
     /// Create a volume
     #[command(override_usage = "[OPTIONS] [VOLUME]")]
     Create(CreateArgs),
+    /// Write the files of a volume of any node to a tar archive
+    #[command(override_usage = "[OPTIONS] VOLUME")]
+    Export(archive::ExportArgs),
+    /// Fill a new or empty volume of any node from a tar archive
+    #[command(override_usage = "[OPTIONS] VOLUME")]
+    Import(archive::ImportArgs),
     /// Display detailed information on one or more volumes
     #[command(override_usage = "[OPTIONS] VOLUME [VOLUME...]")]
     Inspect {
@@ -38,7 +36,7 @@ pub(crate) enum VolumeCommand {
     },
     /// List volumes
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(ListFlags),
+    Ls(list::LsArgs),
     /// Move a local volume and its tasks to another node
     #[command(override_usage = "[OPTIONS] VOLUME NODE")]
     Move(moves::MoveArgs),
@@ -63,6 +61,9 @@ pub(crate) enum VolumeCommand {
         /// Do not error if the volume does not exist
         #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
         force: Option<bool>,
+        /// Remove the volume from this node and from the records of the cluster
+        #[arg(long, value_name = "string")]
+        node: Option<String>,
         #[arg(hide = true)]
         volumes: Vec<String>,
     },
@@ -83,23 +84,6 @@ pub(crate) struct CreateArgs {
     names: Vec<String>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Volume {
-    name: String,
-    driver: String,
-    scope: String,
-    mountpoint: String,
-    labels: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeList {
-    volumes: Option<Vec<Volume>>,
-    warnings: Option<Vec<String>>,
-}
-
 pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         VolumeCommand::Move(args) => moves::run(&args, invocation, cli).await,
@@ -114,16 +98,23 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
             }
             output.finish()
         }
-        VolumeCommand::Ls(flags) => ls(&flags, cli).await,
+        VolumeCommand::Export(args) => archive::export(&args, invocation, cli).await,
+        VolumeCommand::Import(args) => archive::import(&args, invocation, cli).await,
+        VolumeCommand::Ls(args) => list::ls(&args, cli).await,
         VolumeCommand::Prune { all, flags } => {
             let all = all.unwrap_or_default();
             let target = PruneTarget::select_volumes(all, cli).await?;
             flags.confirm(&format!("all unused {}anonymous volumes of this host.", if all { "named and " } else { "" }), invocation)?;
             print_reclaimed(prune_objects(target, &flags, cli).await?)
         }
-        VolumeCommand::Rm { force, volumes } => {
+        VolumeCommand::Rm { force, node, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            cli.api.delete_each(&volumes, |name| format!("/volumes/{}?force={}", escape(name), force.unwrap_or_default())).await
+            let (prefix, query) = match node {
+                Some(node) => ("/swarm", format!("&node={}", escape(&cli.api.resolve_self(&node).await?))),
+                None => ("", String::new()),
+            };
+            let force = force.unwrap_or_default();
+            cli.api.delete_each(&volumes, |name| format!("{prefix}/volumes/{}?force={force}{query}", escape(name))).await
         }
     }
 }
@@ -135,29 +126,6 @@ async fn create(args: &CreateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     let labels = parse::pairs(&args.label);
     let options = parse::pairs(&args.opt);
     let request = serde_json::json!({"Name": args.names.first(), "Driver": args.driver, "Labels": labels, "DriverOpts": options});
-    let volume: Volume = cli.api.post("/volumes/create", &request).await?;
+    let volume: list::Volume = cli.api.post("/volumes/create", &request).await?;
     print_line(&volume.name)
-}
-
-async fn ls(flags: &ListFlags, cli: &Cli) -> CliResult {
-    let list: VolumeList = cli.api.get(&Filters::from_flags(&flags.filter).url("/volumes", &[])).await?;
-    list.warnings.iter().flatten().for_each(|warning| warn(warning));
-    let mut volumes = list.volumes.unwrap_or_default();
-    volumes.sort_by(|a, b| natural::compare(&a.name, &b.name));
-    let header = Header::new([
-        ("Name", "VOLUME NAME"),
-        ("Driver", "DRIVER"),
-        ("Scope", "SCOPE"),
-        ("Mountpoint", "MOUNTPOINT"),
-        ("Labels", "LABELS"),
-    ]);
-    let rows = volumes.into_iter().map(|volume| {
-        Row::new("formatter.volumeContext")
-            .column("Name", volume.name)
-            .column("Driver", volume.driver)
-            .column("Scope", volume.scope)
-            .column("Mountpoint", volume.mountpoint)
-            .labels(volume.labels.unwrap_or_default())
-    });
-    print_rows(&FORMATS, flags.format(&cli.config.volumes_format), flags.is_quiet(), &header, rows)
 }

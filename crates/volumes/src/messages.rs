@@ -24,15 +24,28 @@ pub type Labels = BTreeMap<String, String>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
     /// `filters` has the form of the Engine API.
-    List { filters: String, with_sizes: bool },
+    List {
+        filters: String,
+        with_sizes: bool,
+    },
     /// Also removes the stopped containers of tasks that hold the volume.
-    Remove { volume: String },
-    Export { volume: String },
-    Import { volume: String, labels: Labels },
+    Remove {
+        volume: String,
+    },
+    Export {
+        volume: String,
+    },
+    Import {
+        volume: String,
+        labels: Labels,
+    },
     Send(Pass),
     Receive(Pass),
     /// Removes what a failed move has left on its target.
-    Abort { volume: String, attempt: u64 },
+    Abort {
+        volume: String,
+        attempt: u64,
+    },
 }
 
 /// One pass of a move over the files of a volume.
@@ -67,7 +80,9 @@ pub enum Message {
     Outcome(Result),
     Volumes(Vec<ListedVolume>),
     /// The node begins an export or an import.
-    Accepted { is_in_use: bool },
+    Accepted {
+        is_in_use: bool,
+    },
     /// A part of an archive. An empty one ends an import.
     Archive(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The imported files are on the disk. The node waits for `Install`.
@@ -87,9 +102,15 @@ pub enum CopyMessage {
     Compare(Vec<Range<u64>>),
     /// Responds to `Compare`.
     Digests(Vec<Digest>),
-    Block { offset: u64, data: ByteBuf, digest: Digest },
+    Block {
+        offset: u64,
+        data: ByteBuf,
+        digest: Digest,
+    },
     Hole(Range<u64>),
-    EndOfFile { is_stamp_reliable: bool },
+    EndOfFile {
+        is_stamp_reliable: bool,
+    },
     End,
 }
 

@@ -113,7 +113,7 @@ impl Context {
         Self { clock_fault: Arc::new(clock_fault), ..self }
     }
 
-    /// Lets the API port reach the containers of tasks.
+    /// Lets the API reach the containers of tasks and the volumes of nodes.
     #[must_use]
     pub fn with_node_streams(self, streams: NodeStreams) -> Self {
         Self { node_access: Some(NodeAccess::new(streams)), ..self }

@@ -12,7 +12,7 @@ use super::{
     schedules,
     stacks::{convert, deploy, history as stack_history, plan},
     status::ApiResult,
-    summaries, volume_records,
+    summaries, volume_data, volume_records,
 };
 use Handler::{FanOutRead, LeaderFanOutRead, LeaderRead, Read, Stream, Write};
 use Right::{Audit, Cluster, Configs, Deploy, Logs, Scale, Users};
@@ -24,8 +24,9 @@ use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
 pub(super) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
 pub(super) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
+pub(super) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.
-pub(super) const INTERNAL_PATHS: [&str; 2] = [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH];
+pub(super) const INTERNAL_PATHS: [&str; 3] = [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH, VOLUME_IMPORTS_PATH];
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm", "swarm.inspect", Cluster, Read(swarm::inspect)),
@@ -100,6 +101,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("POST", "/networks/create", "network.create", Deploy, Write(|c, r| networks::create(c, r).boxed())),
     endpoint("POST", "/networks/prune", "network.prune", Cluster, Write(|c, r| networks::prune(c, r).boxed())),
     endpoint("DELETE", "/networks/{id}", "network.remove", Deploy, Write(|c, r| networks::remove(c, r).boxed())),
+    endpoint("GET", "/swarm/volumes", "volume.list", Cluster, FanOutRead(|c, r, v| volume_data::list::list(c, r, v).boxed())),
+    endpoint("DELETE", "/swarm/volumes/{id}", "volume.remove", Cluster, Write(|c, r| volume_data::copies::remove(c, r).boxed())),
+    endpoint("POST", VOLUME_IMPORTS_PATH, "volume.record", Cluster, Write(|c, r| volume_data::copies::record_import(c, r).boxed())),
     endpoint("GET", "/swarm/secret-versions", "secret.versions", Right::Read, Read(payloads::versions::<SecretId>)),
     endpoint("GET", "/secrets", "secret.list", Right::Read, Read(payloads::list::<SecretId>)),
     endpoint("GET", "/secrets/{id}", "secret.inspect", Right::Read, Read(payloads::inspect::<SecretId>)),

@@ -25,6 +25,7 @@ mod handlers;
 mod json_chunks;
 mod stacks;
 mod summaries;
+mod volume_data;
 mod volume_records;
 
 mod admission;

@@ -117,12 +117,16 @@ async fn read_bounded(mut body: Body) -> Result<Bytes, BodyError> {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Some(data) = frame.data_ref() else { continue };
         if bytes.len() + data.len() > REQUEST_BYTES_MAX {
-            drop(tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await);
+            discard_in_time(body).await;
             return Err(BodyError::TooLarge);
         }
         bytes.extend_from_slice(data);
     }
     Ok(bytes.freeze())
+}
+
+pub(super) async fn discard_in_time(body: Body) {
+    drop(tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await);
 }
 
 async fn discard(mut body: Body) {

@@ -305,6 +305,12 @@ pub enum ApiError {
     NodeResponse,
     #[error("the connection to the node broke; the request may have taken effect")]
     NodeLost,
+    #[error(transparent)]
+    VolumeData(#[from] swarm_volumes::VolumeError),
+    #[error("no such volume: {0}")]
+    NoSuchVolume(String),
+    #[error("the parameter {0:?} is missing or invalid")]
+    VolumeParameter(&'static str),
     #[error("the label swarm.api gives each task its own socket at {0}; remove the mount with this target, or the label")]
     SocketMount(String),
     #[error("context deadline exceeded")]
@@ -362,6 +368,10 @@ impl ApiError {
             Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),
             Self::Volume(swarm_planner::VolumeError::Unknown(_)) => WireFormat::Plain(StatusCode::NOT_FOUND),
             Self::Volume(_) | Self::UnresolvedVolume(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::VolumeData(swarm_volumes::VolumeError::Refused(_)) => WireFormat::Plain(StatusCode::CONFLICT),
+            Self::VolumeData(swarm_volumes::VolumeError::Interrupted(_)) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::NoSuchVolume(_) => WireFormat::Plain(StatusCode::NOT_FOUND),
+            Self::VolumeParameter(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::NodeResponse | Self::NodeLost => WireFormat::Plain(StatusCode::BAD_GATEWAY),
             Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
             Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),

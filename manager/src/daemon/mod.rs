@@ -165,6 +165,7 @@ async fn start(
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
+    loops.spawn("volumes", crate::volume_loop::run(store.clone(), Arc::new(handlers.streams.clone()), context.move_progress.clone()));
     loops.spawn("deployer", api::run_deployer(context.clone()));
     let local = control::router(control).merge(metrics::router(
         raft.clone(),

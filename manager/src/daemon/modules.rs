@@ -43,12 +43,13 @@ impl Modules {
         let authority = ca::Authority::new(store.clone(), Arc::clone(peers), raft.raft_id);
         let context = context.with_renewal_window(authority.renewal_window.clone());
         let streams = NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, events.clone());
+        let context = context.with_node_streams(streams.clone());
         let handlers = Handlers {
             raft: RaftRoutes { node: raft.clone(), membership, node_id },
             ca: authority,
             dispatcher,
             logs,
-            port: api::Port::new(context.clone().with_node_streams(streams.clone())).with_web_files(web_files),
+            port: api::Port::new(context.clone()).with_web_files(web_files),
             streams,
             api: api::router(context.clone()),
             store,

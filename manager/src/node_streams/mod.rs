@@ -5,13 +5,14 @@
 //! The module reads only this manager's copy of the state, so an election does not delay it.
 //!
 //! Invariants:
-//! - Only the local agent or the API port opens a stream to a gateway, and only the called node can accept it.
+//! - Only the local agent, the API or the move of a volume opens a stream to a gateway, and only the called node can accept it.
 //! - A stream ends when the cluster forbids remote access or removes the node.
 //! - This module neither parses nor queues the bytes of a stream.
 
 mod images;
 pub(crate) mod locate;
 pub(crate) mod routes;
+pub(crate) mod volumes;
 
 pub use routes::private_router;
 

@@ -3,6 +3,7 @@
 mod autoscale;
 mod schedules;
 mod sidecars;
+mod volume_data;
 
 use crate::deployments::set_up;
 use swarm_testkit::Cluster;
@@ -14,6 +15,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a sidecar starts, restarts and stops with its primary", sidecars::a_sidecar_lives_with_its_primary),
     ("the walkthrough of the unattended guestbook passes", walkthrough_passes),
     ("the count follows the load, and no client changes it", autoscale::the_count_follows_the_load_and_no_client),
+    ("PostgreSQL moves under writers and through crashes with every row", volume_data::postgres_keeps_every_committed_row),
+    ("a vanished volume starts no task until an archive restores it", volume_data::an_archive_restores_a_vanished_volume),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

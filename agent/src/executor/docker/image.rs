@@ -151,7 +151,7 @@ impl ImagePuller {
         } else {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }
-        Ok(Some(failure))
+        Ok(Some(failure.with_local_copy(has_copy)))
     }
 
     /// Returns the reference under which the engine has an image of another node, or an image that is pinned to its config.

@@ -11,6 +11,7 @@ mod container_state;
 mod create_body;
 mod describe;
 mod driver_check;
+mod existing_volumes;
 mod files;
 mod image;
 mod logs;
@@ -203,6 +204,7 @@ impl DockerExecutor {
     }
 
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
+        existing_volumes::require_volumes(&self.client, &config.existing_volumes).await?;
         restricted::check_task(&self.client, config).await?;
         self.check_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;

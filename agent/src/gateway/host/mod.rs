@@ -7,9 +7,11 @@ mod events;
 mod image_pinning;
 mod info;
 mod membership;
+mod volume_stream;
 
 pub(super) use build::build_image;
 pub(super) use image_pinning::ImagePinning;
+pub(super) use volume_stream::accept_volume_stream;
 
 use super::{
     backends::{engine::Engine, manager::ManagerClient},

@@ -33,7 +33,15 @@ fn ended(exit_code: i64) -> Observation {
 }
 
 fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
-    StepInput { goal, observed, reported_exit_code: None, image_ready: false, start_blocked: false, has_assignment: true }
+    StepInput {
+        goal,
+        observed,
+        reported_exit_code: None,
+        image_ready: false,
+        awaits_volumes: false,
+        start_blocked: false,
+        has_assignment: true,
+    }
 }
 
 fn next(state: TaskState, goal: TaskGoal, observed: &Observation) -> Action {
@@ -50,6 +58,14 @@ fn fails_after_start(err: &str) -> Action {
 
 fn fails(err: &str) -> Action {
     Action::Transition(Transition { state: TaskState::Failed, message: None, err: err.into() })
+}
+
+#[test]
+fn a_task_gets_its_image_but_no_container_before_its_volume_has_moved() {
+    let awaiting = |image_ready| StepInput { image_ready, awaits_volumes: true, ..input(TaskGoal::Running, &Observation::Missing) };
+    assert_eq!(step(&record(TaskState::Preparing), &awaiting(false)), Action::EnsureImage);
+    assert_eq!(step(&record(TaskState::Preparing), &awaiting(true)), moves(TaskState::Ready, "waiting for its volumes"));
+    assert_eq!(step(&record(TaskState::Ready), &awaiting(true)), Action::Wait);
 }
 
 #[test]

@@ -42,7 +42,8 @@ impl FileStore {
     fn receive_batch(&self, channel: &mut dyn Channel, entries: &[(Entry, Option<FileVersion>)], tree: Option<&TreeBuilder<'_>>) -> Result {
         let files = entries.iter().filter_map(|(entry, version)| Some((entry, version.as_ref()?)));
         let mut names = HashSet::new();
-        let states = files.clone().map(|(_, file)| if names.insert(name_of(file)) { self.state_of(file) } else { Ok(StagedState::Current) });
+        let states =
+            files.clone().map(|(_, file)| if names.insert(name_of(file)) { self.state_of(file) } else { Ok(StagedState::Current) });
         let states = states.collect::<Result<Vec<_>>>()?;
         channel.send_copy(CopyMessage::States(states.clone()))?;
         for ((entry, version), _) in files.zip(states).filter(|(_, state)| *state != StagedState::Current) {
@@ -93,7 +94,12 @@ impl FileStore {
                     }
                 }
                 CopyMessage::Hole(hole) if !hole.is_empty() => {
-                    rustix::fs::fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, hole.start, hole.end - hole.start)?;
+                    rustix::fs::fallocate(
+                        &file,
+                        FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                        hole.start,
+                        hole.end - hole.start,
+                    )?;
                 }
                 CopyMessage::EndOfFile { is_stamp_reliable: true } => return Ok(symlink(self.stamp_of(version), stamp_path)?),
                 CopyMessage::EndOfFile { is_stamp_reliable: false } => return Ok(()),

@@ -65,7 +65,13 @@ impl Staging {
     }
 
     /// Creates the volume, calls `prepare`, and gives it the synced tree. The kernel refuses that if the volume has a file.
-    pub(super) fn install(&self, engine: &dyn Engine, name: &str, labels: &Labels, prepare: impl FnOnce(&EngineVolume) -> Result) -> Result {
+    pub(super) fn install(
+        &self,
+        engine: &dyn Engine,
+        name: &str,
+        labels: &Labels,
+        prepare: impl FnOnce(&EngineVolume) -> Result,
+    ) -> Result {
         let volume = engine.create_volume(name, labels)?.require_plain()?;
         prepare(&volume)?;
         fs::rename(&self.tree, &volume.mountpoint).map_err(|error| refused(format!("could not fill volume {name}: {error}")))?;

@@ -42,7 +42,8 @@ fn copy(source: &Node, target: &Node, pass: Pass) -> Result<usize> {
 fn a_move_keeps_every_property_and_follows_every_change() {
     let source = Node::with_every_kind_of_file();
     let target = Node::new();
-    source.shell("mkdir gone many; touch gone/x kind; seq 9 >short; echo 1 >one; ln one two; for n in $(seq 300); do ln hard many/$n; done");
+    source
+        .shell("mkdir gone many; touch gone/x kind; seq 9 >short; echo 1 >one; ln one two; for n in $(seq 300); do ln hard many/$n; done");
     copy(&source, &target, warm_pass()).unwrap();
     assert!(!target.data().exists());
     source.shell("rm -r gone kind two; mkdir kind; ln -s dir gone; echo 22 >two; echo >short; : >numbers; truncate -s 1M numbers");

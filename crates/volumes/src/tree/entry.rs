@@ -69,7 +69,8 @@ impl Entry {
         };
         let [accessed, modified] = times_of(metadata);
         let xattrs = read_xattrs(&inode.path())?;
-        let attributes = Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, accessed, modified, xattrs };
+        let attributes =
+            Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, accessed, modified, xattrs };
         Ok(Self { path: path.to_vec().into(), kind, attributes })
     }
 }

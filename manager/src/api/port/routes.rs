@@ -1,13 +1,16 @@
-//! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves them.
+//! Lists the routes that the port serves beside `ENDPOINTS`. On a local socket the agent serves most of them.
 
 use super::{
     authentication::LOGIN_ACTION,
     browser::session::{self, SESSION_PATH},
-    containers::{build, describe, distribution, exec, relay, terminal},
+    containers::{build, describe, distribution, exec, relay, terminal, volumes},
     request::PortRequest,
     system, watch,
 };
-use crate::api::status::ApiResult;
+use crate::api::{
+    status::ApiResult,
+    volume_data::archive::{EXPORT_PATH, IMPORT_PATH},
+};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;
 use swarm_types::access::Right;
@@ -37,6 +40,8 @@ pub(in crate::api) const ROUTES: &[Route] = &[
     route("POST", "/exec/{id}/resize", "exec.resize", Right::Exec, |call| exec::resize(call).boxed()),
     route("GET", "/exec/{id}/json", "exec.inspect", Right::Exec, |call| exec::inspect(call).boxed()),
     route("POST", "/swarm/build", "image.build", Right::Cluster, |call| build::build_image(call).boxed()),
+    route("POST", EXPORT_PATH, "volume.export", Right::Cluster, |call| volumes::export(call).boxed()),
+    route("POST", IMPORT_PATH, "volume.import", Right::Cluster, |call| volumes::import(call).boxed()),
     route("POST", "/auth", "registry.login", Right::Deploy, |call| distribution::login(call).boxed()),
     route("GET", "/distribution/{name}/json", "image.resolve", Right::Deploy, |call| distribution::inspect(call).boxed()),
 ];

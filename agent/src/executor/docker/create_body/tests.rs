@@ -16,6 +16,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         primary: None,
         stack: None,
         restriction: None,
+        existing_volumes: Vec::new(),
         task_id,
         node_id: NodeId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),

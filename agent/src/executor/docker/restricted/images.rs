@@ -131,7 +131,7 @@ impl<'a> RestrictedImage<'a> {
             Err(error) => error.to_string(),
         };
         tracing::warn!(task = %self.config.task_id, image = %self.name, error = failure, has_image, "image cannot be pulled");
-        Ok(Some(fetch_error.into_iter().fold(PullFailure::new(failure), PullFailure::with_cause)))
+        Ok(Some(fetch_error.into_iter().fold(PullFailure::new(failure).with_local_copy(has_image), PullFailure::with_cause)))
     }
 
     /// Returns the reference for the container. The error does not reveal whether the node has a foreign image of that name.

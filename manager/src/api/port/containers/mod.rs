@@ -11,6 +11,7 @@ pub(super) mod distribution;
 pub(super) mod exec;
 pub(super) mod relay;
 pub(super) mod terminal;
+pub(super) mod volumes;
 
 mod exec_id;
 mod node_request;

@@ -45,7 +45,7 @@ pub(super) async fn connect_own_node(context: &Context, view: &View) -> ApiResul
 
 #[derive(Clone)]
 pub(in crate::api) struct NodeAccess {
-    streams: NodeStreams,
+    pub(in crate::api) streams: NodeStreams,
     /// By node and by the first stack of the client.
     open_streams: Quota<(NodeId, Option<String>)>,
     pub(super) broken_execs: BrokenExecs,

@@ -81,6 +81,11 @@ const EXPECTATIONS: &str = "
     POST /exec/{id}/resize operator 404 404
     GET /exec/{id}/json operator 404 404
     POST /swarm/build root 503 403
+    GET /swarm/volumes root 503 403
+    POST /swarm/volumes/{id}/export root 503 403
+    POST /swarm/volumes/{id}/import root 503 403
+    DELETE /swarm/volumes/{id} root 400 403
+    POST /swarm/volume-imports none 403 403
     POST /auth deployer 503 503
     GET /distribution/{name}/json deployer 503 503
     GET /services viewer 200 200

@@ -1,0 +1,19 @@
+//! Turns the request of a manager into the stream of an operation on a volume.
+
+use crate::{
+    gateway::http::reply::{self, Body},
+    volumes::Volumes,
+};
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+
+pub(crate) fn accept_volume_stream(volumes: Volumes, request: Request<Incoming>) -> Response<Body> {
+    tokio::spawn(async move {
+        match hyper::upgrade::on(request).await {
+            Ok(stream) => volumes.serve(TokioIo::new(stream)).await,
+            Err(error) => tracing::debug!(%error, "the stream for a volume broke before its request"),
+        }
+    });
+    reply::status(StatusCode::SWITCHING_PROTOCOLS)
+}

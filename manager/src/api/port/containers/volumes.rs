@@ -1,0 +1,20 @@
+//! Serves the export and the import of volumes on the API port.
+
+use crate::api::{
+    port::request::PortRequest,
+    status::ApiResult,
+    volume_data::archive::{self, ArchiveRequest},
+};
+
+pub(in crate::api::port) async fn export(call: PortRequest) -> ApiResult {
+    archive::export(archive_request(call)).await
+}
+
+pub(in crate::api::port) async fn import(mut call: PortRequest) -> ApiResult {
+    let body = std::mem::take(call.http.body_mut());
+    archive::import(archive_request(call), body).await
+}
+
+fn archive_request(PortRequest { context, view, subject, caller, target, query, .. }: PortRequest) -> ArchiveRequest {
+    ArchiveRequest { context, view, subject, caller, volume: target, query }
+}

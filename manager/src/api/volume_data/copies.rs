@@ -1,0 +1,88 @@
+//! Removes the copy of a volume from a node, and records an imported one.
+
+use super::streams;
+use crate::{
+    api::{
+        ApiError, Context, audit,
+        commit::{WritePlan, commit, linearizable_state},
+        request::ApiRequest,
+        resolve, serve,
+        status::{ApiResult, empty},
+    },
+    node_streams::volumes::{VolumeStream, list_volumes},
+};
+use http::StatusCode;
+use std::sync::Arc;
+use swarm_access::View;
+use swarm_planner::volume_users;
+use swarm_state::{Change, CopyState, Node, Object, State, Volume, VolumeCopy};
+use swarm_types::access::AuditRecord;
+use swarm_volumes::{Request, VolumeError, check_name};
+
+/// The record changes last, so a repetition completes an interrupted request.
+pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    let name = &request.target;
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    let node = requested_node(&view, request)?;
+    let detail = format!("on node {}", node.api.description.hostname);
+    let require_unused = |state: &State| {
+        require_not_moving(state, name)?;
+        let task = volume_users(state, name, node.id()).find(|task| !task.status.state.is_terminal());
+        let user = task.and_then(|task| state.spec(task.spec));
+        user.map_or(Ok(()), |spec| Err(VolumeError::Refused(format!("service {} uses volume {name} {detail}", spec.service_name))))
+    };
+    check_name(name)?;
+    require_unused(&view.state)?;
+    let find_record = |state: &State| state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned();
+    if find_record(&view.state).is_none() {
+        let volumes = list_volumes(streams(context)?, node.id(), "", false).await?;
+        if !request.query.lenient_flag("force") && volumes.iter().all(|volume| volume.name != *name) {
+            return Err(ApiError::NoSuchVolume(format!("{name} {detail}")));
+        }
+    }
+    let record = audit::new_record(&view.state, request.subject, &request.caller, "volume.delete-files");
+    serve::record(context, AuditRecord { object: name.clone(), detail: detail.clone(), ..record }).await?;
+    VolumeStream::open(streams(context)?, node.id(), Request::Remove { volume: name.clone() }).await?.reader.wait_for_success().await?;
+    let plan = |view: &View| {
+        require_unused(&view.state)?;
+        let change = find_record(&view.state).map(|mut record| {
+            Arc::make_mut(&mut record).copies.remove(&node.id());
+            if record.copies.is_empty() { Change::delete(&Object::Volume(record)) } else { Change::update(Object::Volume(record)) }
+        });
+        Ok(WritePlan { detail: detail.clone(), ..WritePlan::new(Vec::from_iter(change), empty(StatusCode::NO_CONTENT)) })
+    };
+    commit(context, request, plan).await
+}
+
+/// The manager that relays an import calls it.
+pub(in crate::api) async fn record_import(context: &Context, request: &ApiRequest) -> ApiResult {
+    let name = request.query.get("volume");
+    check_name(name)?;
+    let plan = |view: &View| {
+        require_not_moving(&view.state, name)?;
+        let node = requested_node(view, request)?;
+        let stored = view.state.volumes().named(name);
+        let mut record = stored.map_or_else(|| Volume::new(name), |record| (**record).clone());
+        record.is_pinned = true;
+        record.copies.entry(node.id()).or_insert_with(|| VolumeCopy::new(node, CopyState::InUse, crate::now())).state = CopyState::InUse;
+        let object = Object::Volume(Arc::new(record));
+        let change = if stored.is_some() { Change::update(object) } else { Change::create(object) };
+        Ok(WritePlan {
+            detail: format!("on node {}", node.api.description.hostname),
+            ..WritePlan::new(vec![change], empty(StatusCode::OK))
+        })
+    };
+    commit(context, request, plan).await
+}
+
+pub(super) fn require_not_moving(state: &State, name: &str) -> Result<(), VolumeError> {
+    let is_moving = state.volumes().named(name).is_some_and(|record| record.move_id.is_some());
+    if is_moving { Err(VolumeError::Refused(format!("volume {name} is being moved"))) } else { Ok(()) }
+}
+
+fn requested_node<'a>(view: &'a View, request: &ApiRequest) -> ApiResult<&'a Arc<Node>> {
+    match request.query.get("node") {
+        "" => Err(ApiError::VolumeParameter("node")),
+        node => Ok(resolve::node(view, node)?),
+    }
+}

@@ -1,0 +1,110 @@
+//! Lists the volumes of all nodes, and adds what the records know.
+
+use super::streams;
+use crate::{
+    api::{
+        Context,
+        request::ApiRequest,
+        status::{ApiResult, json},
+    },
+    node_streams::volumes::{LIST_TIMEOUT, list_volumes, silent},
+};
+use futures_util::{StreamExt as _, stream};
+use http::StatusCode;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_access::View;
+use swarm_planner::volume_users;
+use swarm_state::{CopyState, State};
+use swarm_types::NodeId;
+use swarm_volumes::{Labels, ListedVolume, VolumeError};
+use tokio::time::{Instant, timeout_at};
+
+const CONCURRENT_NODES_MAX: usize = 128;
+/// A node with more counts as unreachable, because each row costs the manager a pass over the node's tasks.
+const VOLUMES_PER_NODE_MAX: usize = 20_000;
+
+type NodeLists = BTreeMap<NodeId, Result<Vec<ListedVolume>, VolumeError>>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeRow {
+    name: String,
+    driver: String,
+    scope: String,
+    mountpoint: String,
+    labels: Labels,
+    #[serde(rename = "NodeID")]
+    node_id: NodeId,
+    node: String,
+    size: Option<u64>,
+    services: BTreeSet<String>,
+    state: &'static str,
+}
+
+pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let filters = request.query.get("filters");
+    let lists = ask_nodes(context, &view.state, filters, request.query.lenient_flag("size")).await?;
+    let warnings: Vec<_> = lists.values().filter_map(|list| Some(list.as_ref().err()?.to_string())).collect();
+    // Only an engine can apply the filters.
+    let mut rows = if filters.is_empty() { describe_unlisted(&view.state, &lists) } else { Vec::new() };
+    for (node, list) in lists {
+        for volume in list.unwrap_or_default() {
+            rows.push(describe(&view.state, node, volume));
+            tokio::task::consume_budget().await;
+        }
+    }
+    rows.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
+    json(StatusCode::OK, &serde_json::json!({"Volumes": rows, "Warnings": warnings}))
+}
+
+pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, with_sizes: bool) -> ApiResult<NodeLists> {
+    let streams = streams(context)?;
+    let deadline = Instant::now() + LIST_TIMEOUT;
+    let ask = |(node, hostname): (NodeId, String)| async move {
+        let list = match timeout_at(deadline, list_volumes(streams, node, filters, with_sizes)).await {
+            Ok(Ok(list)) if list.len() > VOLUMES_PER_NODE_MAX => Err(VolumeError::Refused(format!("node {hostname} has too many volumes"))),
+            list => list.unwrap_or_else(|_| Err(silent(&hostname))),
+        };
+        (node, list)
+    };
+    let nodes = state.nodes().map(|node| (node.id(), node.api.description.hostname.clone()));
+    let registered: Vec<_> = nodes.filter(|(_, hostname)| !hostname.is_empty()).collect();
+    Ok(stream::iter(registered).map(ask).buffer_unordered(CONCURRENT_NODES_MAX).collect().await)
+}
+
+/// Returns the recorded copies that their nodes have not listed.
+fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeRow> {
+    let copies = state.volumes().iter().flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy.state)));
+    let rows = copies.filter_map(|(name, node, copy)| {
+        let text = match (lists.get(&node), copy) {
+            (Some(Ok(list)), _) if copy == CopyState::Planned || list.iter().any(|volume| volume.name == *name) => return None,
+            (Some(Ok(_)), CopyState::Kept) => "kept copy, missing",
+            (Some(Ok(_)), _) => "missing",
+            (_, CopyState::Kept) => "kept copy, unreachable",
+            _ => "unreachable",
+        };
+        let volume = ListedVolume { name: name.clone(), driver: "local".into(), scope: "local".into(), ..ListedVolume::default() };
+        Some(VolumeRow { state: text, ..describe(state, node, volume) })
+    });
+    rows.collect()
+}
+
+fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeRow {
+    let ListedVolume { name, driver, scope, mountpoint, labels, bytes: size, is_staging } = volume;
+    let record = state.volumes().named(&name);
+    let copy = record.and_then(|record| record.copies.get(&node_id));
+    let hostname = state.node(node_id).map(|node| &node.api.description.hostname).or(copy.map(|copy| &copy.hostname));
+    let tasks = volume_users(state, &name, node_id).filter(|task| !task.status.state.is_terminal());
+    let of_tasks = tasks.filter_map(|task| Some(&state.spec(task.spec)?.service_name));
+    let recorded = copy.into_iter().flat_map(|copy| copy.slots.keys()).filter(|service| state.service_named(service).is_some());
+    let services = of_tasks.chain(recorded).cloned().collect();
+    let volume_move = record.and_then(|record| state.volumes().volume_move(record.move_id?));
+    let text = match copy.map(|copy| copy.state) {
+        _ if is_staging => "incomplete",
+        Some(CopyState::Kept) => "kept copy",
+        _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
+        _ => "",
+    };
+    VolumeRow { name, driver, scope, mountpoint, labels, node_id, node: hostname.cloned().unwrap_or_default(), size, services, state: text }
+}

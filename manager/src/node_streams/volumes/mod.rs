@@ -1,0 +1,146 @@
+//! The manager's end of an operation on the volumes of a node ([`swarm_volumes`]).
+
+mod copier;
+
+use super::{NodeStreams, OpenError, byte_stream, chunk_channel, hostname};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::{StatusCode, header};
+use hyper::{client::conn::http1, upgrade::Upgraded};
+use hyper_util::rt::TokioIo;
+use std::time::Duration;
+use swarm_protocol::node_stream::OpenStreamQuery;
+use swarm_rpc::node_stream::ByteStream;
+use swarm_types::{NodeId, limits::truncate_status_text};
+use swarm_volumes::{ListedVolume, MESSAGE_BYTES_MAX, Message, Request, STREAM_PATH, VolumeError};
+use tokio::{
+    io::{ReadHalf, WriteHalf},
+    time::timeout,
+};
+use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
+
+/// A node is silent while it syncs its disk or walks a volume. The pings of its connection detect a dead node much earlier.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(900);
+/// A node measures its volumes for five seconds at most.
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(12);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The operation ends when both halves are dropped.
+pub(crate) struct VolumeStream {
+    pub(crate) reader: MessageReader,
+    pub(crate) writer: MessageWriter,
+}
+
+impl VolumeStream {
+    /// Only a list works while the cluster forbids remote access, because it reaches no data.
+    pub(crate) async fn open(streams: &NodeStreams, node: NodeId, request: Request) -> Result<Self, VolumeError> {
+        let (chunks_tx, to_node) = chunk_channel();
+        let query = OpenStreamQuery { node, wait: true };
+        let from_node = match request {
+            Request::List { .. } => streams.call(query, None, to_node).await,
+            _ => streams.open(query, to_node).await,
+        };
+        let hostname = hostname(&streams.store.state(), node);
+        let stream = match timeout(UPGRADE_TIMEOUT, upgrade(byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ()))).await {
+            Ok(Ok(Some(stream))) => stream,
+            Ok(Ok(None)) => return Err(VolumeError::Refused(format!("the agent of node {hostname} cannot serve volumes; upgrade it"))),
+            Ok(Err(_)) | Err(_) => return Err(broken(&hostname)),
+        };
+        let (input, output) = tokio::io::split(TokioIo::new(stream));
+        let codec = LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_codec();
+        let mut writer = MessageWriter(FramedWrite::new(output, codec.clone()));
+        writer.send(&Message::Request(request)).await;
+        Ok(Self { reader: MessageReader { frames: FramedRead::new(input, codec), hostname }, writer })
+    }
+}
+
+/// Returns `None` if the agent does not know the path.
+async fn upgrade(stream: Box<dyn ByteStream>) -> hyper::Result<Option<Upgraded>> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The loop ends with the upgrade, or when the request is dropped. The request reports its error.
+    tokio::spawn(connection.with_upgrades());
+    let request = http::Request::post(STREAM_PATH).header(header::CONNECTION, "Upgrade").header(header::UPGRADE, "tcp");
+    let response = sender.send_request(request.header(header::HOST, "docker").body(Body::empty()).expect("the parts are valid")).await?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS { hyper::upgrade::on(response).await.map(Some) } else { Ok(None) }
+}
+
+fn classify(error: OpenError) -> VolumeError {
+    match error {
+        OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => VolumeError::Interrupted(error.to_string()),
+        OpenError::ClusterForbids | OpenError::NodeForbids(_) | OpenError::Unsupported(_) | OpenError::UnknownNode(_) => {
+            VolumeError::Refused(error.to_string())
+        }
+    }
+}
+
+fn broken(hostname: &str) -> VolumeError {
+    VolumeError::Interrupted(format!("the connection to node {hostname} broke"))
+}
+
+pub(crate) fn silent(hostname: &str) -> VolumeError {
+    VolumeError::Interrupted(format!("node {hostname} did not respond in time"))
+}
+
+pub(crate) struct MessageReader {
+    frames: FramedRead<ReadHalf<TokioIo<Upgraded>>, LengthDelimitedCodec>,
+    hostname: String,
+}
+
+impl MessageReader {
+    pub(crate) async fn receive(&mut self) -> Result<Message, VolumeError> {
+        Ok(timeout(STALL_TIMEOUT, self.next_frame()).await.map_err(|_| silent(&self.hostname))??.0)
+    }
+
+    pub(crate) async fn wait_for_success(&mut self) -> Result<(), VolumeError> {
+        if let Message::Outcome(outcome) = self.receive().await? { outcome } else { Err(VolumeError::unexpected_message()) }
+    }
+
+    /// Returns a failed outcome as an error that names the node. Has no timeout, and is cancel-safe.
+    pub(crate) async fn next_frame(&mut self) -> Result<(Message, Bytes), VolumeError> {
+        let frame = self.frames.next().await.and_then(Result::ok).ok_or_else(|| broken(&self.hostname))?;
+        match Message::decode(&frame) {
+            Ok(Message::Outcome(Err(mut error))) | Err(mut error) => {
+                let (VolumeError::Refused(text) | VolumeError::Interrupted(text)) = &mut error;
+                truncate_status_text(text);
+                *text = format!("node {}: {}", self.hostname, text.replace(char::is_control, " "));
+                Err(error)
+            }
+            Ok(message) => Ok((message, frame.freeze())),
+        }
+    }
+}
+
+/// A send does not fail. The reader reports a broken stream, with the reason that the node may have sent before.
+pub(crate) struct MessageWriter(FramedWrite<WriteHalf<TokioIo<Upgraded>>, LengthDelimitedCodec>);
+
+impl MessageWriter {
+    pub(crate) async fn send(&mut self, message: &Message) {
+        self.send_frame(message.encode().into()).await;
+    }
+
+    async fn send_frame(&mut self, frame: Bytes) {
+        if self.0.send(frame).await.is_err() {
+            self.0.write_buffer_mut().clear();
+        }
+    }
+}
+
+pub(crate) async fn list_volumes(
+    streams: &NodeStreams,
+    node: NodeId,
+    filters: &str,
+    with_sizes: bool,
+) -> Result<Vec<ListedVolume>, VolumeError> {
+    let list = async {
+        let mut stream = VolumeStream::open(streams, node, Request::List { filters: filters.to_owned(), with_sizes }).await?;
+        let Message::Volumes(volumes) = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message()) };
+        stream.reader.wait_for_success().await.map(|()| volumes)
+    };
+    timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&hostname(&streams.store.state(), node)))?
+}
+
+/// Returns the engine's filters for the local volumes whose names contain one of `names`.
+pub(crate) fn name_filters(names: &[String]) -> String {
+    serde_json::json!({"name": names, "driver": ["local"]}).to_string()
+}
