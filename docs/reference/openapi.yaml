@@ -832,6 +832,51 @@ paths:
         "403": {$ref: "#/components/responses/Error"}
         "500": {$ref: "#/components/responses/NoLeader"}
         "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/nodes/{id}/devices:
+    get:
+      operationId: listNodeDevices
+      x-served-by: manager
+      summary: List the counted devices of a node
+      description: Serves `swarm node inspect --pretty`. The list is empty for a client of named stacks.
+      parameters:
+        - {name: id, in: path, required: true, description: The id or name of the node., schema: {type: string}}
+      responses:
+        "200":
+          description: The devices.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  type: object
+                  properties:
+                    Names: {type: array, items: {type: string}, description: The CDI names or the paths of the device.}
+                    Task: {type: string, description: The name of the task that holds it. Empty if it is free.}
+                    Missing: {type: boolean, description: Whether it has vanished since the task got it.}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/stacks/{id}/host-access:
+    get:
+      operationId: inspectStackHostAccess
+      x-served-by: manager
+      summary: List the host options that the client may use in a stack
+      description: Tells `swarm stack deploy` which keys of a Compose file it converts. The stack need not exist.
+      parameters:
+        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
+      responses:
+        "200":
+          description: The options.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  Enabled: {type: boolean, description: The value of `HostAccess` in the spec of the swarm.}
+                  Options: {type: array, items: {type: string}, description: Names such as `gpus` and `privileged`.}
+        "404": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/stacks/{id}/check:
     post:
       operationId: checkStack

@@ -15,11 +15,11 @@ use axum::{Router, extract, response::IntoResponse, routing::get};
 use http::{StatusCode, header::CONTENT_TYPE};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_metrics::{Exposition, LabelSet};
-use swarm_planner::{service_status, waiting_reason};
+use swarm_planner::{device_statuses, service_status, waiting_reason};
 use swarm_protocol::paths;
 use swarm_raftlog::SnapshotError;
 use swarm_state::{Service, State};
-use swarm_types::{NodeState, STACK_LABEL, Timestamp};
+use swarm_types::{NodeState, STACK_LABEL, Timestamp, host_access::HostOption};
 use tokio::sync::Mutex;
 
 struct MetricSources {
@@ -65,6 +65,7 @@ impl MetricSources {
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             crate::volume_loop::add_volume_metrics(&mut out, &store.state());
             self.autoscaling.add_metrics(&mut out, &store.state());
+            add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
         }
@@ -104,6 +105,24 @@ impl MetricSources {
         out.add_gauges("service_waiting_tasks", "Tasks of a service that do not run yet, by reason", waiting);
         out.add_counters("service_restarts", "Tasks that ended by themselves and were replaced", restarted);
     }
+}
+
+fn add_host_access(out: &mut Exposition, state: &State) {
+    let mut devices = BTreeMap::from(["free", "used", "missing"].map(|status| (status, 0_u64)));
+    let ready = state.nodes().filter(|node| node.api.status.state == NodeState::Ready);
+    for device in ready.flat_map(|node| device_statuses(state, node)) {
+        let status = match (device.missing, device.task.is_empty()) {
+            (true, _) => "missing",
+            (false, true) => "free",
+            (false, false) => "used",
+        };
+        *devices.entry(status).or_default() += 1;
+    }
+    let devices = devices.into_iter().map(|(status, count)| (LabelSet::new(&[("state", status)]), count));
+    out.add_gauges("devices", "The counted devices of ready nodes, by state", devices);
+    let count = |option: &HostOption| state.services().filter(|service| service.current.spec.labels.contains_key(option.label())).count();
+    let services = HostOption::ALL.iter().map(|option| (LabelSet::new(&[("option", option.as_str())]), count(option)));
+    out.add_gauges("host_access_services", "Services with host access, by option", services);
 }
 
 fn add_cluster(out: &mut Exposition, store: &Store) {

@@ -15,9 +15,10 @@ use std::{
 use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, restriction::Restriction};
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
-    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeId, Platform, PortConfig, PublishMode,
-    RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform, PortConfig,
+    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
+    host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
 };
 
@@ -75,6 +76,8 @@ pub struct ContainerConfig {
     /// All templates are expanded.
     pub spec: ContainerSpec,
     pub resources: Option<ResourceRequirements>,
+    /// The CDI devices are those that the scheduler has chosen, including the GPUs.
+    pub host_settings: HostSettings,
     /// `None` selects the engine's default.
     pub log_driver: Option<Driver>,
     /// A predefined engine network such as `host`. Without it and without attachments, the engine uses its default network.
@@ -152,6 +155,7 @@ impl ContainerConfig {
             name: container_name(task, shared, node_id),
             spec,
             resources: shared.template.resources.clone(),
+            host_settings: host_settings(task, shared),
             log_driver: shared.template.log_driver.clone().or_else(|| node.task_defaults.log_driver.clone()),
             network: engine_network(shared, task.attachments.is_empty())?,
             primary: None,
@@ -229,12 +233,21 @@ pub fn host_ports(shared: &SharedSpec) -> Vec<PortConfig> {
     ports.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect()
 }
 
+fn host_settings(task: &AssignedTask, shared: &SharedSpec) -> HostSettings {
+    if !task.has_host_access {
+        return HostSettings::default();
+    }
+    let cdi_devices = held_devices(&task.generic_resources).filter(|name| split_cdi_name(name).is_some()).cloned().collect();
+    HostSettings { cdi_devices, gpus: None, ..HostSettings::of(&shared.service_labels) }
+}
+
 /// Returns `DOCKER_RESOURCE_<KIND>=<count or names>` for each kind of generic resource.
 fn resource_variables(resources: &[GenericResource]) -> Vec<String> {
     let mut by_kind: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for resource in resources {
         let (kind, value) = match resource {
             GenericResource::Discrete { kind, value } => (kind, value.to_string()),
+            GenericResource::Named { kind, .. } if kind == NodeDevice::KIND => continue,
             GenericResource::Named { kind, value } => (kind, value.clone()),
         };
         by_kind.entry(kind.to_uppercase()).or_default().push(value);

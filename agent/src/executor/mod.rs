@@ -8,6 +8,7 @@
 //! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs time, never correctness.
 
 pub mod container_config;
+mod devices;
 pub mod docker;
 pub mod fake;
 pub mod files;

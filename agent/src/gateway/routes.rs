@@ -44,8 +44,10 @@ const ROUTES: &[Route] = &[
     route("POST", SURVEY_PATH, NODE, Admin, Survey),
     route("POST", FETCH_IMAGE_PATH, NODE, Admin, FetchImage),
     // The objects of the cluster. `GET /swarm` needs an admin, because it has the join tokens.
+    route("GET", "/swarm/nodes/{name}/devices", HOST_CLUSTER, Read, Manager),
     route("GET", "/swarm/routes", HOST_CLUSTER, Read, Manager),
     route("POST", "/swarm/stacks/{name}/convert", HOST_CLUSTER, Deploy, Manager),
+    route("GET", "/swarm/stacks/{name}/host-access", HOST_CLUSTER, Read, Manager),
     route("POST", "/swarm/stacks/{name}/plan", HOST_CLUSTER, Deploy, Manager),
     route("POST", "/swarm/stacks/{name}/deploy", HOST_CLUSTER, Deploy, Manager),
     route("GET", "/swarm/stacks/{name}/deployment", HOST_CLUSTER, Read, Manager),

@@ -4,7 +4,7 @@ use crate::executor::{Container, ContainerId, Health, Phase, container_config};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use swarm_protocol::{AssignedTask, SharedSpec};
-use swarm_types::{ContainerStatus, NodeId, PortProtocol, PortStatus, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{ContainerStatus, NodeId, PortProtocol, PortStatus, TaskId, TaskState, TaskStatus, Timestamp, host_access::held_devices};
 
 pub(crate) type HostPort = (PortProtocol, u32);
 
@@ -33,6 +33,9 @@ pub(crate) struct TaskRecord {
     /// The process whose network namespace a sidecar has joined.
     #[serde(default)]
     pub(crate) primary_pid: Option<i64>,
+    /// The devices that no other task may have at the same time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) devices: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -62,6 +65,7 @@ impl TaskRecord {
             primary_pid: None,
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
+            devices: held_devices(&task.generic_resources).cloned().collect(),
             host_ports: ports.iter().filter(|port| port.published_port != 0).map(|port| (port.protocol, port.published_port)).collect(),
         }
     }

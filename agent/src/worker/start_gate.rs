@@ -5,11 +5,12 @@
 use super::record::{HostPort, TaskRecord};
 use std::collections::BTreeSet;
 
-/// The slots and the host ports of the tasks that are being stopped. The old task of a start-first update is not among them.
+/// The slots, host ports and devices of the tasks that are being stopped. The old task of a start-first update is not among them.
 #[derive(Default)]
 pub(super) struct StartGate<'a> {
     slots: BTreeSet<&'a str>,
     ports: BTreeSet<HostPort>,
+    devices: BTreeSet<&'a String>,
 }
 
 impl<'a> StartGate<'a> {
@@ -18,12 +19,15 @@ impl<'a> StartGate<'a> {
         for record in stopping {
             gate.slots.insert(slot_name(record));
             gate.ports.extend(record.held_ports());
+            gate.devices.extend(&record.devices);
         }
         gate
     }
 
     pub(super) fn admits(&self, record: &TaskRecord) -> bool {
-        !self.slots.contains(slot_name(record)) && !record.host_ports.iter().any(|port| self.ports.contains(port))
+        !self.slots.contains(slot_name(record))
+            && !record.host_ports.iter().any(|port| self.ports.contains(port))
+            && !record.devices.iter().any(|device| self.devices.contains(device))
     }
 }
 

@@ -108,6 +108,8 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
             let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
+            let devices: Vec<_> = cli.api.find(&format!("/swarm/nodes/{}/devices", node.id)).await?.unwrap_or_default();
+            text.push_str(&pretty::describe_devices(&devices));
         }
         return print(&text);
     }

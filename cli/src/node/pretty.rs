@@ -3,7 +3,7 @@
 use crate::render::lines::LineWriter;
 use crate::render::list::{capitalized, go_time};
 use std::collections::BTreeMap;
-use swarm_types::{Node, TlsInfo};
+use swarm_types::{Node, TlsInfo, host_access::DeviceStatus};
 
 const NANO: i64 = 1_000_000_000;
 
@@ -26,6 +26,14 @@ pub(super) fn pretty(node: &Node) -> String {
     }
     description(&mut out, node);
     out.0 + "\n"
+}
+
+pub(super) fn describe_devices(devices: &[DeviceStatus]) -> String {
+    let describe = |DeviceStatus { names, task, missing }: &DeviceStatus| {
+        let usage = if task.is_empty() { "free".to_owned() } else { format!("used by {task}") };
+        format!(" {}:\t{}{usage}\n", names.join(", "), if *missing { "missing, " } else { "" })
+    };
+    if devices.is_empty() { String::new() } else { format!("Devices:\n{}", String::from_iter(devices.iter().map(describe))) }
 }
 
 fn description(out: &mut LineWriter, node: &Node) {

@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 use swarm_compose::Stack;
 use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations};
+use swarm_types::host_access::{HostOption, StackHostAccess};
 use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
@@ -31,6 +32,11 @@ pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
     }
     print_line(&format_violations(violations, name))?;
     Err(CliError::silent(1))
+}
+
+/// A check also names the grants for the keys that a deployment would ignore.
+pub(super) fn grantable_options(access: StackHostAccess) -> Vec<HostOption> {
+    if access.enabled { HostOption::ALL.to_vec() } else { Vec::new() }
 }
 
 fn to_request(stack: &Stack) -> StackCheck {

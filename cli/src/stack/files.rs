@@ -1,12 +1,15 @@
 //! Loads the compose files that the command line names.
 
+use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
+use crate::query::stack_path;
 use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use swarm_compose::{LoadOptions, Project, Source, Stack, decode_text, load};
 use swarm_types::deploy::StackSource;
+use swarm_types::host_access::{HostOption, StackHostAccess};
 
 /// The environment variable that lists enabled profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
@@ -28,9 +31,18 @@ impl FileFlags {
     }
 
     /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the warnings of the files.
-    pub(super) fn load_stack(&self, name: &str) -> CliResult<(Stack, Option<StackSource>)> {
+    /// `select_options` chooses the keys for host access that apply.
+    pub(super) async fn load_stack(
+        &self,
+        name: &str,
+        select_options: fn(StackHostAccess) -> Vec<HostOption>,
+        cli: &Cli,
+    ) -> CliResult<(Stack, Option<StackSource>)> {
         let sources = self.read_sources()?;
-        let project = self.merge(&sources, true)?;
+        let mut project = self.merge(&sources, true)?;
+        if project.has_host_keys() {
+            project.host_options = select_options(cli.api.find(&format!("{}/host-access", stack_path(name))).await?.unwrap_or_default());
+        }
         let stack = project.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
         stack.warnings.iter().for_each(|warning| warn(warning));
         let single = <[Source; 1]>::try_from(sources).ok().filter(|_| !stack.has_inline_secret);

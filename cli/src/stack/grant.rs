@@ -37,6 +37,7 @@ fn describe_flag(kind: GrantKind) -> (&'static str, &'static str) {
         GrantKind::Label => ("key", "Set a reserved label"),
         GrantKind::Api => ("role", "Give tasks the service account ROLE[:cluster]"),
         GrantKind::Field => ("name", "Lift the rule of the field that a refusal names"),
+        GrantKind::HostOption => ("name", "Use an option of \"docker run\", such as gpus, device or privileged"),
         GrantKind::Global => ("", "Run global services and global jobs"),
         GrantKind::Managers => ("", "Run tasks on managers"),
         GrantKind::HostAccess => ("", "Reach the ports of hosts and the metadata of the cloud"),

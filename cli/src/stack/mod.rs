@@ -192,7 +192,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         }
         StackCommand::Check(args) => {
             let stack = one_stack(&args.stacks, invocation)?;
-            check::check(&args.files.load_stack(stack)?.0, stack, cli).await
+            check::check(&args.files.load_stack(stack, check::grantable_options, cli).await?.0, stack, cli).await
         }
         StackCommand::Grant(args) => {
             update_policy(&args.stacks, StackPolicyUpdate { grant: args.flags.0, ..Default::default() }, invocation, cli).await

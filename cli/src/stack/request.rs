@@ -36,7 +36,7 @@ pub(super) struct PreparedRequest {
 impl RequestFlags {
     /// Loads the files, and builds or pins the images.
     pub(super) async fn prepare(&self, name: &str, is_quiet: bool, cli: &Cli) -> CliResult<PreparedRequest> {
-        let (mut stack, source) = self.files.load_stack(name)?;
+        let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
         if self.build.unwrap_or_default() {
             build::build_images(&mut stack, is_quiet, cli).await?;
         } else {

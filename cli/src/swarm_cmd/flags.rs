@@ -23,6 +23,9 @@ pub(crate) struct SpecFlags {
     /// Let the clients of managers reach the containers of other nodes ("on", "off") (default "on")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) remote_access: Option<bool>,
+    /// Let services have devices, GPUs, privileged mode and namespaces of their hosts ("on", "off") (default "off")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) host_access: Option<bool>,
     /// Let nodes fetch missing images from each other; with "on" the tags of workers count too ("on", "managers", "off") (default "managers")
     #[arg(long, value_name = "string", value_parser = image_sharing)]
     pub(crate) image_sharing: Option<ImageSharing>,
@@ -74,6 +77,7 @@ impl SpecFlags {
         *period = self.dispatcher_heartbeat.unwrap_or(*period);
         spec.dispatcher.join_timeout = self.join_timeout.or(spec.dispatcher.join_timeout);
         spec.remote_access = self.remote_access.or(spec.remote_access);
+        spec.host_access = self.host_access.or(spec.host_access);
         spec.image_sharing = self.image_sharing.or(spec.image_sharing);
         spec.share_pulled_images = self.share_pulled_images.or(spec.share_pulled_images);
         spec.sticky_volumes = self.sticky_volumes.or(spec.sticky_volumes);

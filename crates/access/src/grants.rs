@@ -5,6 +5,7 @@ use swarm_routing::{defined_name, parse_address, parse_host};
 use swarm_types::{
     PortProtocol,
     access::{Grant, GrantKind, Grants, ServiceAccount},
+    host_access::HostOption,
     validate::{ImageReference, NAME_CHARS_MAX},
 };
 
@@ -89,10 +90,15 @@ pub(crate) fn normalize_grant(grant: &Grant) -> Result<Grant, InvalidGrant> {
             (ServiceAccount::parse(value).map(|account| account.to_string()), "viewer, operator or deployer, optionally with :cluster")
         }
         GrantKind::Field => (field_names().find(|name| name.eq_ignore_ascii_case(value)).map(str::to_owned), "one of "),
+        GrantKind::HostOption => (value.parse::<HostOption>().ok().map(|option| option.to_string()), "one of "),
         GrantKind::Global | GrantKind::Managers | GrantKind::HostAccess => (value.is_empty().then(String::new), "no value"),
     };
     normal.filter(|value| value.len() <= VALUE_BYTES_MAX).map(|value| Grant::new(grant.kind, value)).ok_or_else(|| {
-        let choices: Vec<_> = field_names().filter(|_| grant.kind == GrantKind::Field).collect();
+        let choices = match grant.kind {
+            GrantKind::Field => field_names().collect(),
+            GrantKind::HostOption => HostOption::ALL.iter().map(|option| option.as_str()).collect(),
+            _ => Vec::new(),
+        };
         InvalidGrant { grant: grant.clone(), expected: format!("{expected}{}", choices.join(", ")) }
     })
 }
@@ -107,6 +113,7 @@ pub(crate) fn equals_root(Grant { kind, value }: &Grant) -> bool {
         }
         GrantKind::Capability => ROOT_CAPABILITIES.split(' ').any(|name| name == value),
         GrantKind::Field => Field::ALL.iter().any(|field| field.equals_root && field.name == value),
+        GrantKind::HostOption => value.parse().is_ok_and(HostOption::may_equal_root),
         GrantKind::Network => value == "host",
         _ => false,
     }

@@ -18,7 +18,7 @@ mod policy;
 mod quota;
 mod scaling;
 
-pub use admission::{Admission, check_sidecar_group, check_stack, check_task_access, complete_admin_limits};
+pub use admission::{Admission, check_sidecar_group, check_stack, check_task_access, complete_admin_limits, stack_host_access};
 pub use grants::{InvalidGrant, missing_registry_grant};
 pub use payloads::{check_new_payload_data, check_version_space, payload_usage};
 pub use policy::{PolicyError, describe_update, update_policy};

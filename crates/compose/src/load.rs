@@ -50,7 +50,7 @@ pub fn load(sources: &[Source], load_options: &LoadOptions<'_>) -> Result<Projec
     };
     let mut tree = resolve_merge_tags(document.tree);
     apply_profiles(&mut tree, load_options.profiles)?;
-    Ok(Project { version: document.version, tree, dir, warnings: document.warnings })
+    Ok(Project { version: document.version, tree, dir, warnings: document.warnings, host_options: Vec::new() })
 }
 
 /// Loads one file and resolves its `include` and `extends`. `visited` holds the including files, to detect cycles.

@@ -14,6 +14,8 @@ pub struct Project {
     /// The base of relative paths.
     pub(crate) dir: PathBuf,
     pub(crate) warnings: Vec<String>,
+    /// The options whose keys the conversion applies. A loaded project has none.
+    pub host_options: Vec<swarm_types::host_access::HostOption>,
 }
 
 impl Project {

@@ -11,6 +11,7 @@ fn convert(text: &str, files: &[(&str, &str)], variables: &[(&str, &str)]) -> (O
         variables: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
     };
     Upload {
+        host_options: swarm_types::host_access::HostOption::ALL,
         stack: "shop",
         request: &request,
         is_stored: &|_, name| name == "shop_stored",

@@ -48,6 +48,7 @@ mod spec_diff;
 mod template;
 mod waiting;
 
+pub use accounting::devices::device_statuses;
 pub use allocator::addresses::FreeAddresses;
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};

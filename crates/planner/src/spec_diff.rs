@@ -7,7 +7,9 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_state::{State, Task};
-use swarm_types::{EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, sidecar::SidecarSharing};
+use swarm_types::{
+    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount, host_access::HostSettings, sidecar::SidecarSharing,
+};
 
 /// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not up to date.
 #[must_use]
@@ -67,6 +69,9 @@ impl SpecDiff {
             return Self::Different;
         }
         if SidecarSharing::of(&old.service_labels) != SidecarSharing::of(&new.service_labels) {
+            return Self::Different;
+        }
+        if HostSettings::of(&old.service_labels) != HostSettings::of(&new.service_labels) {
             return Self::Different;
         }
         if old.template == new.template {

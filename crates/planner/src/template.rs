@@ -4,11 +4,15 @@ use crate::{
     constraint::{Constraint, SpreadKey, parse_constraints},
     defaults::{RESTART_DELAY, STOP_GRACE, duration},
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use swarm_state::{IdMap, Node, Task};
 use swarm_types::{
     GenericResource, IdSource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, ServiceId, ServiceSpec, SharedSpec,
-    SpecId, TaskSpec, deploy::PayloadVersions,
+    SpecId, TaskSpec, deploy::PayloadVersions, host_access::HostSettings,
 };
 
 /// A parsed task template. The CPU, memory and generic amounts are reservations.
@@ -19,7 +23,9 @@ pub(crate) struct Template {
     pub(crate) stop_grace: Duration,
     pub(crate) nano_cpus: i64,
     pub(crate) memory_bytes: i64,
-    pub(crate) generic: Vec<(String, i64)>,
+    pub(crate) generic: GenericRequest,
+    /// `None` unless a task needs devices for itself.
+    pub(crate) devices: Option<Box<HostSettings>>,
     /// Host-mode ports with a fixed number.
     pub(crate) host_ports: Vec<HostPort>,
     /// `None` if a constraint is malformed. No node fits in that case.
@@ -63,13 +69,15 @@ impl Template {
         let reserved = template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
         let placement = template.placement.clone().unwrap_or_default();
         let ports = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let host = HostSettings::of(&spec.service_labels);
         let log_driver = template.log_driver.as_ref().map(|d| d.name.clone());
         Self {
             restart: RestartRules::of(template),
             stop_grace: duration(template.container_spec.as_ref().and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE),
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
-            generic: by_kind(&reserved.generic_resources),
+            generic: GenericRequest::of(&reserved.generic_resources),
+            devices: (host.gpus.is_some() || host.counted_devices().next().is_some()).then(|| Box::new(host)),
             host_ports: ports
                 .iter()
                 .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
@@ -95,21 +103,28 @@ impl Template {
     }
 }
 
-/// Sums the requested counts per kind.
-fn by_kind(resources: &[GenericResource]) -> Vec<(String, i64)> {
-    let mut kinds: BTreeMap<String, i64> = BTreeMap::new();
-    for (kind, count) in resources.iter().map(requested_count) {
-        let sum = kinds.entry(kind).or_default();
-        *sum = sum.saturating_add(count);
-    }
-    kinds.into_iter().collect()
+/// The generic resources of a reservation.
+#[derive(Debug, Default)]
+pub(crate) struct GenericRequest {
+    /// The sum for each kind.
+    pub(crate) counts: BTreeMap<String, i64>,
+    /// Kinds and names.
+    pub(crate) named: BTreeSet<(String, String)>,
 }
 
-fn requested_count(resource: &GenericResource) -> (String, i64) {
-    match resource {
-        GenericResource::Discrete { kind, value } => (kind.clone(), *value),
-        // Validation rejects a request for a named resource. One resource of that kind is the closest meaning.
-        GenericResource::Named { kind, .. } => (kind.clone(), 1),
+impl GenericRequest {
+    pub(crate) fn of(resources: &[GenericResource]) -> Self {
+        let mut request = Self::default();
+        for resource in resources.iter().cloned() {
+            match resource {
+                GenericResource::Discrete { kind, value } => {
+                    let sum = request.counts.entry(kind).or_default();
+                    *sum = sum.saturating_add(value);
+                }
+                GenericResource::Named { kind, value } => request.named.extend([(kind, value)]),
+            }
+        }
+        request
     }
 }
 

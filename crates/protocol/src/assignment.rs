@@ -123,6 +123,7 @@ mod tests {
             recorded_state: TaskState::Assigned,
             attachments: vec![],
             generic_resources: vec![],
+            has_host_access: false,
             restriction: None,
             existing_volumes: Vec::new(),
             awaits_volumes: false,

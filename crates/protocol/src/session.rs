@@ -289,6 +289,9 @@ pub struct AssignedTask {
     pub attachments: Vec<crate::TaskAttachment>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
+    /// Whether the template's labels for devices and privileges apply. A manager that does not know the labels has not checked them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_host_access: bool,
     /// Set if the task's stack is restricted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restriction: Option<Arc<crate::restriction::Restriction>>,

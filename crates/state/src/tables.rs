@@ -95,6 +95,12 @@ impl State {
         self.cluster().and_then(|cluster| cluster.min_release).unwrap_or(Release::FIRST)
     }
 
+    /// Whether the labels for devices and privileges have an effect.
+    #[must_use]
+    pub fn has_host_access(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.api.spec.host_access == Some(true))
+    }
+
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(&id)

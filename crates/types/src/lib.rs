@@ -40,7 +40,7 @@ pub use extensions::placement;
 pub use extensions::schedule;
 pub use extensions::sidecar;
 pub use extensions::volumes;
-pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL};
+pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL, host_access};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;

@@ -6,7 +6,7 @@ use swarm_planner::is_spread_descriptor;
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU,
-    OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec, validate::complete_swarm,
+    OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec, host_access::HostOption, validate::complete_swarm,
 };
 
 /// The first Docker Engine that knows the start interval of a health check.
@@ -63,6 +63,8 @@ const SWARM: &[Rule<SwarmSpec>] = &[
 
 pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings: Vec<String> = matching(SERVICE, spec).chain(label_warnings(&spec.labels)).collect();
+    let inactive = HostOption::in_labels(&spec.labels).filter(|_| !state.has_host_access());
+    warnings.extend(inactive.map(|(option, _)| format!("the label {} has no effect while host access is off", option.label())));
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
     let has_start_interval = container.healthcheck.as_ref().is_some_and(|health| health.start_interval != 0);

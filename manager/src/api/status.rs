@@ -177,6 +177,13 @@ pub enum ApiError {
     Volume(#[from] swarm_planner::VolumeError),
     #[error(transparent)]
     UnresolvedVolume(#[from] swarm_planner::UnresolvedVolume),
+    #[error("{0} needs host access, which is off; an admin turns it on with `swarm update --host-access=on`")]
+    HostAccessOff(String),
+    #[error(
+        "host access cannot be turned {setting} while services have labels for it: {services}; \
+         remove the labels or the services, and let their updates complete"
+    )]
+    HostAccessInUse { setting: &'static str, services: String },
     #[error(transparent)]
     Canary(#[from] swarm_planner::CanaryError),
     #[error(transparent)]
@@ -388,6 +395,8 @@ impl ApiError {
             | Self::Sidecar(_)
             | Self::AccountWithoutStack
             | Self::Autoscale(_)
+            | Self::HostAccessOff(_)
+            | Self::HostAccessInUse { .. }
             | Self::Canary(_)
             | Self::Policy(_)
             | Self::TooManyItems { .. }

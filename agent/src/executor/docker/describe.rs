@@ -1,12 +1,12 @@
 //! Builds the node description from the engine's `/info` and `/plugins`.
 
 use super::client::{Engine, EngineClient, RESPONSE_TIMEOUT};
-use crate::{backend, error_chain::chain};
+use crate::{backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use http::Method;
 use serde::Deserialize;
 use std::{collections::BTreeSet, error::Error};
-use swarm_types::{EngineDescription, GenericResource, NodeDescription, Platform, PluginDescription, Resources, TlsInfo};
+use swarm_types::{EngineDescription, GenericResource, NodeDescription, NodeDevice, Platform, PluginDescription, Resources, TlsInfo};
 
 /// Every node supports this driver, whether or not its engine lists it.
 const OVERLAY: &str = "overlay";
@@ -66,6 +66,14 @@ pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> V
     })
 }
 
+/// The engine must run on this host.
+pub(super) async fn devices(info: &SystemInfo) -> Vec<NodeDevice> {
+    let discovered = info.discovered_devices.iter().flatten().filter(|device| device.source.as_deref() == Some("cdi"));
+    let listed = discovered.filter_map(|device| device.id.clone()).collect();
+    let spec_folders = info.cdi_spec_dirs.clone().unwrap_or_default();
+    run_blocking(move || observe_devices(&listed, &spec_folders)).await
+}
+
 pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDescription {
     NodeDescription {
         hostname: info.name.unwrap_or_default(),
@@ -89,6 +97,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
         },
         tls_info: TlsInfo::default(),
         addresses: Vec::new(),
+        devices: Vec::new(),
     }
 }
 

@@ -13,6 +13,7 @@ mod describe;
 mod driver_check;
 mod existing_volumes;
 mod files;
+mod host_access;
 mod image;
 mod logs;
 mod networks;
@@ -213,6 +214,7 @@ impl DockerExecutor {
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
+        host_access::add_host_settings(&mut body, &config.host_settings);
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         if let Some(primary) = &config.primary {
             let inspected = self.client.inspect_container(&engine, &primary.name).await?;
@@ -295,7 +297,8 @@ impl Executor for DockerExecutor {
             let engine = self.client.engine().await?;
             let info = engine.docker().info().await.map_err(|error| self.client.classify_error(&engine, error))?;
             self.live_restore.store(info.live_restore_enabled == Some(true), Ordering::Relaxed);
-            Ok(describe::description(info, &describe::managed_plugins(&self.client, &engine).await))
+            let devices = if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
+            Ok(NodeDescription { devices, ..describe::description(info, &describe::managed_plugins(&self.client, &engine).await) })
         })
     }
 

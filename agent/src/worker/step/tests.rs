@@ -16,6 +16,7 @@ fn record(state: TaskState) -> TaskRecord {
         primary_pid: None,
         name: "web.1.id".into(),
         grace: Duration::from_secs(10),
+        devices: Vec::new(),
         host_ports: vec![(PortProtocol::Tcp, 80)],
     }
 }

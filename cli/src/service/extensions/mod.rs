@@ -1,6 +1,7 @@
 //! The settings beyond Docker's spec: the flags that write their labels, and their parts of `inspect --pretty`.
 
 mod autoscale;
+mod host_access;
 pub(super) mod schedule;
 mod sidecar;
 mod volumes;
@@ -20,6 +21,8 @@ pub(crate) struct ExtensionFlags {
     volumes: volumes::VolumeFlags,
     #[command(flatten)]
     autoscale: autoscale::AutoscaleFlags,
+    #[command(flatten)]
+    host_access: host_access::HostAccessFlags,
 }
 
 impl ExtensionFlags {
@@ -29,6 +32,7 @@ impl ExtensionFlags {
         self.schedule.merge(&mut spec.labels);
         self.volumes.merge(spec);
         self.autoscale.merge(&mut spec.labels)?;
+        self.host_access.merge(spec)?;
         Ok(())
     }
 }
@@ -37,6 +41,7 @@ impl ExtensionFlags {
 pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
     let mut text = String::new();
     text.extend(sidecar::describe(service));
+    text.push_str(&host_access::describe(&service.spec.labels));
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
     text.push_str(&schedule::describe(service, cli).await?);
     text.push_str(&volumes::describe(service, cli).await?);

@@ -1,14 +1,12 @@
-//! Parses and merges generic resource flags: `KIND=N`.
+//! Parses and merges generic resource flags: `KIND=N` or `KIND=NAME`.
 
 use crate::error::{CliError, CliResult};
-use std::collections::BTreeMap;
 use swarm_types::GenericResource;
 
 pub(crate) fn check_format(text: &str) -> Result<String, String> {
     if text.contains('=') { Ok(text.to_owned()) } else { Err(format!("invalid generic-resource format `{text}` expected `name=value`")) }
 }
 
-/// Parses discrete resources. A service cannot reserve named resources.
 pub(crate) fn parse(given: &[String]) -> CliResult<Vec<GenericResource>> {
     let bad = |reason: String| CliError::new(format!("invalid generic resource specification: could not parse GenericResource: {reason}"));
     let one = |text: &String| {
@@ -19,9 +17,7 @@ pub(crate) fn parse(given: &[String]) -> CliResult<Vec<GenericResource>> {
         match value.parse::<i64>() {
             Ok(value) if value < 0 => Err(bad(format!("cannot ask for negative resource {kind}"))),
             Ok(value) => Ok(GenericResource::Discrete { kind: kind.to_owned(), value }),
-            Err(_) => Err(CliError::new(format!(
-                "invalid generic-resource request `{kind}={value}`, Named Generic Resources is not supported for service create or update"
-            ))),
+            Err(_) => Ok(GenericResource::Named { kind: kind.to_owned(), value: value.to_owned() }),
         }
     };
     given.iter().map(one).collect()
@@ -32,14 +28,17 @@ pub(crate) fn merge(reserved: &mut Vec<GenericResource>, add: &[String], remove:
     let kind = |resource: &GenericResource| match resource {
         GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => kind.clone(),
     };
-    let mut by_kind: BTreeMap<String, GenericResource> = reserved.drain(..).map(|resource| (kind(&resource), resource)).collect();
-    for removed in remove {
-        if by_kind.remove(removed).is_none() {
-            return Err(CliError::new(format!("could not find generic-resource `{removed}` to remove it")));
-        }
+    if let Some(absent) = remove.iter().find(|removed| reserved.iter().all(|resource| kind(resource) != **removed)) {
+        return Err(CliError::new(format!("could not find generic-resource `{absent}` to remove it")));
     }
-    by_kind.extend(parse(add)?.into_iter().map(|resource| (kind(&resource), resource)));
-    *reserved = by_kind.into_values().collect();
+    let added = parse(add)?;
+    reserved.retain(|old| !remove.contains(&kind(old)) && added.iter().all(|new| kind(new) != kind(old)));
+    for new in added {
+        // A kind may have several names, and its last count wins.
+        reserved.retain(|old| kind(old) != kind(&new) || [old, &new].iter().any(|one| matches!(one, GenericResource::Named { .. })));
+        reserved.push(new);
+    }
+    reserved.sort_by_key(kind);
     Ok(())
 }
 
@@ -66,10 +65,6 @@ mod tests {
         for (text, expected) in [
             ("a=b=c", format!("{prefix} incorrect term a=b=c, missing '=' or malformed expression")),
             ("GPU=-1", format!("{prefix} cannot ask for negative resource GPU")),
-            (
-                "GPU=x",
-                "invalid generic-resource request `GPU=x`, Named Generic Resources is not supported for service create or update".into(),
-            ),
         ] {
             assert_eq!(parse(&[text.to_owned()]).expect_err("the value is invalid").to_string(), expected);
         }

@@ -7,6 +7,7 @@ use swarm_types::{
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
+    host_access::HostOption,
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
 };
 
@@ -49,6 +50,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (SIDECAR_LABEL | SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL, LabelOwner::Service) => {}
             (name, LabelOwner::Service) if swarm_types::schedule::SCHEDULE_LABELS.contains(&name) => {}
             (API_LABEL, LabelOwner::Service) => check_service_account(checker, value),
+            // `check_host_options` has their rule.
+            (name, LabelOwner::Service) if HostOption::ALL.iter().any(|option| option.label() == name) => {}
             _ => match routes.check_label(name, value) {
                 Some(missing) => missing.into_iter().for_each(|(message, grant)| checker.report(risk, field, message, grant)),
                 None if is_reserved(name) && !is_label_granted(&policy.grants, name) => {

@@ -5,6 +5,7 @@
 mod checker;
 
 mod container;
+mod host_options;
 mod labels;
 mod logging;
 mod mounts;
@@ -16,6 +17,7 @@ mod completion;
 
 pub use completion::complete_admin_limits;
 pub(crate) use completion::{default_cpus, default_memory};
+pub use host_options::stack_host_access;
 pub use sidecars::check_sidecar_group;
 
 use crate::{Denial, PrincipalName, View, grants::is_stack_name};
@@ -177,6 +179,9 @@ fn check_template_access(view: &View, task: &Task) -> Result<(), Denial> {
     }
     let admission = Admission::of_stack(view, stack_of(labels).unwrap_or_default());
     let origin = Origin::Stored(if principal.rights.cluster { Risk::Host } else { Risk::OtherStacks });
-    let violations = admission.list(String::new(), origin, |checker| service::check_template(checker, &spec.template));
+    let violations = admission.list(String::new(), origin, |checker| {
+        host_options::check_host_options(checker, &spec.service_labels);
+        service::check_template(checker, &spec.template);
+    });
     if violations.is_empty() { Ok(()) } else { Err(admission.refuse(&summary, &violations)) }
 }

@@ -4,6 +4,7 @@ use super::{
     checker::{Checker, Origin, Risk},
     completion::NO_MANAGERS,
     container::{SECOND, check_container},
+    host_options::check_host_options,
     labels::{LabelOwner, check_labels},
     logging::check_log_driver,
 };
@@ -28,6 +29,7 @@ pub(super) fn check_service(checker: &mut Checker<'_>, spec: &ServiceSpec) {
     }
     checker.check_name(name);
     check_labels(checker, LabelOwner::Service, labels);
+    check_host_options(checker, labels);
     check_template(checker, task_template);
     if task_template.networks.is_empty() && !is_sidecar(labels) && !checker.policy.grants.has(GrantKind::Network, "bridge") {
         let message = "a service without a network shares the engine's bridge with other stacks; add a network of the stack";

@@ -26,8 +26,7 @@ pub(super) fn ignored_keys(service: &Node<'_>) -> Result<Vec<String>> {
     let deploy = service.get("deploy");
     let resources = deploy.as_ref().and_then(|deploy| deploy.get("resources"));
     let [limits, reservations] = ["limits", "reservations"].map(|key| resources.as_ref().and_then(|resources| resources.get(key)));
-    let mut ignored =
-        Vec::from_iter(reservations.iter().flat_map(|node| node.present_keys("deploy.resources.reservations", &["devices", "pids"])));
+    let mut ignored = Vec::from_iter(reservations.iter().flat_map(|node| node.present_keys("deploy.resources.reservations", &["pids"])));
     for (legacy, part, key) in [
         ("scale", &deploy, "replicas"),
         ("cpus", &limits, "cpus"),
@@ -134,6 +133,12 @@ fn nano_cpus(node: &Node<'_>) -> Result<i64> {
 fn generic(reservations: Option<&Node<'_>>) -> Result<Vec<GenericResource>> {
     let Some(list) = reservations.and_then(|node| node.get("generic_resources")) else { return Ok(Vec::new()) };
     let one = |item: Node<'_>| {
+        if let Some(spec) = item.get("named_resource_spec") {
+            item.check_keys(&["named_resource_spec"])?;
+            spec.check_keys(&["kind", "value"])?;
+            let text = |key: &str| spec.get(key).ok_or_else(|| spec.invalid(format!("must have a {key}")))?.text();
+            return Ok(GenericResource::Named { kind: text("kind")?, value: text("value")? });
+        }
         item.check_keys(&["discrete_resource_spec"])?;
         let spec = item.get("discrete_resource_spec").ok_or_else(|| item.invalid("must have a discrete_resource_spec"))?;
         spec.check_keys(&["kind", "value"])?;

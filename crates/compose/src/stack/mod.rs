@@ -6,6 +6,7 @@ pub(crate) mod context;
 mod dependencies;
 mod deploy;
 pub(crate) mod environment;
+mod host_access;
 mod mounts;
 mod networks;
 mod payloads;
@@ -65,7 +66,8 @@ impl Project {
         let migrations = dependencies.migrations();
         let mut services = Vec::new();
         for (key, node) in context.section("services") {
-            let spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
+            let mut spec = service::spec(&context, key, node, migrations.contains(key.as_str()))?;
+            host_access::apply_keys(&context, node, &mut spec)?;
             services.push(StackServiceSpec { spec, depends_on: dependencies.for_service(&context, key) });
         }
         let (networks, external_networks) = networks::for_stack(&context)?;
@@ -79,6 +81,13 @@ impl Project {
             builds: build::for_stack(&context)?,
             warnings: unsupported::warnings(&context)?,
         })
+    }
+
+    /// Whether [`Self::host_options`] affects the stack.
+    #[must_use]
+    pub fn has_host_keys(&self) -> bool {
+        let mut services = self.tree.get("services").and_then(Value::as_mapping).into_iter().flatten();
+        services.any(|(_, service)| !host_access::find_keys(&Node::new("", service)).is_empty())
     }
 
     fn has_inline_secret(&self) -> bool {

@@ -56,7 +56,7 @@ const SUPPORTED: &[&str] = &[
     "platform",
 ];
 
-/// Keys without effect in a cluster.
+/// Keys without effect in a cluster, except where `host_access` converts them.
 const IGNORED: &[&str] = &[
     "annotations",
     "attach",
@@ -152,6 +152,8 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
 /// Names all options without effect.
 pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = BTreeSet::from_iter(ignored_object_keys(context)?);
+    let (host_keys, host_hint) = super::host_access::ignored_keys(context);
+    ignored.extend(host_keys);
     for service in context.section("services").values() {
         ignored.extend(IGNORED.iter().filter(|key| has_unconverted(service, key)).map(|key| (*key).to_owned()));
         ignored.extend(super::networks::ignored_keys(service)?);
@@ -165,6 +167,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
         warnings.push(format!("{IGNORING_UNSUPPORTED} options: {}\n", ignored.into_iter().collect::<Vec<_>>().join(", ")));
     }
     warnings.extend(explain(context, ALTERNATIVES));
+    warnings.extend(host_hint);
     let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
         warnings.push(format!("Ignoring deprecated options:\n\n{}\n", deprecated.join("\n")));
@@ -176,7 +179,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
 }
 
 fn has_unconverted(service: &Node<'_>, key: &str) -> bool {
-    service.get(key).is_some() && !super::sidecar::converts(service, key)
+    service.get(key).is_some() && !super::sidecar::converts(service, key) && !super::host_access::has_key(service, key)
 }
 
 /// Returns `KEY: TEXT` for each key of the table that a service has.

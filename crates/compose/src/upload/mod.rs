@@ -27,6 +27,8 @@ const DIAGNOSTICS_MAX: usize = 200;
 pub struct Upload<'a> {
     pub stack: &'a str,
     pub request: &'a ConvertRequest,
+    /// See [`Project::host_options`].
+    pub host_options: &'a [swarm_types::host_access::HostOption],
     /// Whether the stack has the secret or config with this name.
     pub is_stored: &'a dyn Fn(ObjectKind, &str) -> bool,
     /// Returns the stack's service with this name.
@@ -91,6 +93,7 @@ impl Upload<'_> {
         budget.charge(|| port_ranges_cost(services.value))?;
         reject_relative_binds(&services)?;
         self.keep_stored_data(&mut project, &options)?;
+        project.host_options = self.host_options.to_vec();
         let mut stack = project.stack(self.stack, &options)?;
         let warnings = stack.keep_deployed_images(self.find_service)?;
         stack.warnings.extend(warnings);

@@ -1,6 +1,7 @@
 //! Records which addresses, ports and resources of nodes are taken. The stages of a pass read and update these records.
 
 pub(crate) mod allocations;
+pub(crate) mod devices;
 pub(crate) mod loads;
 pub(crate) mod quarantine;
 pub(crate) mod resources;

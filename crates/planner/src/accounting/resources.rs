@@ -1,7 +1,8 @@
 //! Accounts for the discrete and named generic resources of a node.
 
+use crate::template::GenericRequest;
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::GenericResource;
+use swarm_types::{GenericResource, NodeDevice};
 
 /// The generic resources that tasks hold on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +40,11 @@ impl GenericUsage {
         self.counts.is_empty() && self.named.is_empty()
     }
 
-    /// Whether the node has all the resources that its tasks hold.
+    pub(crate) fn held_names(&self, kind: &str) -> impl Iterator<Item = &str> {
+        self.named.keys().filter(move |(held, _)| held == kind).map(|(_, name)| name.as_str())
+    }
+
+    /// Whether the node has all the resources that its tasks hold. Devices do not count.
     pub(crate) fn is_within(&self, total: &[GenericResource]) -> bool {
         if self.is_empty() {
             return true;
@@ -49,17 +54,24 @@ impl GenericUsage {
             && self
                 .named
                 .iter()
+                .filter(|((kind, _), _)| kind != NodeDevice::KIND)
                 .all(|((kind, name), holders)| *holders == 1 && named.get(kind.as_str()).is_some_and(|names| names.contains(name.as_str())))
     }
 
-    /// Chooses free resources for the requested counts, or returns `None` if too few are free. Named resources are chosen in name order.
-    pub(crate) fn claim(&self, total: &[GenericResource], requested: &[(String, i64)]) -> Option<Vec<GenericResource>> {
-        if requested.is_empty() {
+    /// Chooses free resources, or returns `None` if too few are free. A count takes named resources in name order.
+    pub(crate) fn claim(&self, total: &[GenericResource], requested: &GenericRequest) -> Option<Vec<GenericResource>> {
+        if requested.counts.is_empty() && requested.named.is_empty() {
             return Some(Vec::new());
         }
-        let (counts, named) = inventory(total);
+        let (counts, mut named) = inventory(total);
         let mut claimed = Vec::new();
-        for (kind, required) in requested.iter().filter(|(_, required)| *required > 0) {
+        for key @ (kind, name) in &requested.named {
+            if self.named.contains_key(key) || !named.get_mut(kind.as_str())?.remove(name.as_str()) {
+                return None;
+            }
+            claimed.push(GenericResource::Named { kind: kind.clone(), value: name.clone() });
+        }
+        for (kind, required) in requested.counts.iter().filter(|(_, required)| **required > 0) {
             if let Some(has) = counts.get(kind.as_str()) {
                 let held = self.counts.get(kind).copied().unwrap_or(0);
                 if has - held < *required {
@@ -112,13 +124,17 @@ mod tests {
     fn discrete_and_named_resources_are_claimed_until_exhausted() {
         let total = [count("SSD", 3), named("GPU", "b"), named("GPU", "a"), named("GPU", "c")];
         let mut used = GenericUsage::default();
-        let requested = [("SSD".to_owned(), 2), ("GPU".to_owned(), 2)];
+        let requested = GenericRequest::of(&[count("SSD", 2), count("GPU", 2)]);
+        let by_name = GenericRequest::of(&[count("GPU", 1), named("GPU", "a")]);
+        assert_eq!(used.claim(&total, &by_name), Some(vec![named("GPU", "a"), named("GPU", "b")]));
+        assert_eq!(used.claim(&total, &GenericRequest::of(&[named("GPU", "d")])), None);
         let first = used.claim(&total, &requested).expect("there is enough");
         assert_eq!(first, [count("SSD", 2), named("GPU", "a"), named("GPU", "b")]);
         used.account(&first, 1);
+        assert_eq!(used.claim(&total, &by_name), None);
         assert_eq!(used.claim(&total, &requested), None);
-        assert_eq!(used.claim(&total, &[("GPU".to_owned(), 1)]), Some(vec![named("GPU", "c")]));
-        assert_eq!(used.claim(&total, &[("FPGA".to_owned(), 1)]), None);
+        assert_eq!(used.claim(&total, &GenericRequest::of(&[count("GPU", 1)])), Some(vec![named("GPU", "c")]));
+        assert_eq!(used.claim(&total, &GenericRequest::of(&[count("FPGA", 1)])), None);
         assert!(used.is_within(&total));
         assert!(!used.is_within(&[count("SSD", 1), named("GPU", "a"), named("GPU", "b")]));
         assert!(!used.is_within(&[count("SSD", 2), named("GPU", "a")]));

@@ -1,11 +1,12 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
 use super::sidecars::SidecarTemplates;
+use crate::accounting::devices::{DeviceShortage, claim_devices};
 use crate::accounting::loads::{Loads, NodeLoad};
 use crate::{predicates::is_ready, template::Template};
 use std::collections::BTreeSet;
 use swarm_state::{Node, State};
-use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, sidecar::is_sidecar};
+use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings, sidecar::is_sidecar};
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,12 +16,25 @@ pub(crate) enum Filter {
     Plugin,
     Constraint,
     Platform,
+    CdiEngine,
+    MissingDevice,
+    DeviceInUse,
     HostPort,
     MaxReplicas,
 }
 
-const FILTERS: [Filter; 7] =
-    [Filter::Ready, Filter::Resource, Filter::Plugin, Filter::Constraint, Filter::Platform, Filter::HostPort, Filter::MaxReplicas];
+const FILTERS: [Filter; 10] = [
+    Filter::Ready,
+    Filter::Resource,
+    Filter::Plugin,
+    Filter::Constraint,
+    Filter::Platform,
+    Filter::CdiEngine,
+    Filter::MissingDevice,
+    Filter::DeviceInUse,
+    Filter::HostPort,
+    Filter::MaxReplicas,
+];
 
 const NO_NODE: &str = "no suitable node";
 
@@ -30,6 +44,7 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: ServiceId,
     pub(crate) sidecars: SidecarTemplates<'a>,
     pub(crate) template: &'a Template,
+    devices: Option<&'a HostSettings>,
     pub(crate) default_log_driver: Option<&'a str>,
     /// The drivers of the node-local networks.
     network_drivers: Vec<&'a str>,
@@ -39,6 +54,7 @@ pub(crate) struct PlacementRequest<'a> {
 
 impl<'a> PlacementRequest<'a> {
     pub(crate) fn of(state: &'a State, service: ServiceId, template: &'a Template) -> Self {
+        let devices = template.devices.as_deref().filter(|_| state.has_host_access());
         let driver = state.cluster().and_then(|c| c.api.spec.task_defaults.log_driver.as_ref()).map(|d| d.name.as_str());
         let networks = template.spec.template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
         let network_drivers = networks.filter(|n| n.spec.is_node_local()).map(|n| n.spec.driver_configuration.name.as_str()).collect();
@@ -46,6 +62,7 @@ impl<'a> PlacementRequest<'a> {
             service,
             sidecars: SidecarTemplates::of(state, service),
             template,
+            devices,
             network_drivers,
             excluded_nodes: BTreeSet::new(),
             default_log_driver: driver.filter(|name| !name.is_empty()),
@@ -61,7 +78,7 @@ impl<'a> PlacementRequest<'a> {
         if !is_ready(node) && !is_sidecar(&self.template.spec.service_labels) {
             return Err(Filter::Ready);
         }
-        let generic = self.claim(load, node).ok_or(Filter::Resource)?;
+        let mut generic = self.claim(load, node).ok_or(Filter::Resource)?;
         if !self.has_plugins(node) {
             return Err(Filter::Plugin);
         }
@@ -70,6 +87,13 @@ impl<'a> PlacementRequest<'a> {
         }
         if !runs_on(&self.template.platforms, &node.api.description.platform) {
             return Err(Filter::Platform);
+        }
+        if let Some(settings) = self.devices {
+            generic.extend(claim_devices(settings, node, &load.generic).map_err(|shortage| match shortage {
+                DeviceShortage::OldEngine => Filter::CdiEngine,
+                DeviceShortage::Missing => Filter::MissingDevice,
+                DeviceShortage::InUse => Filter::DeviceInUse,
+            })?);
         }
         self.sidecars.check(node, loads, || load.with_reservation(self.template, &generic))?;
         if self.template.host_ports.iter().any(|port| load.ports.contains_key(port)) {
@@ -164,6 +188,7 @@ impl Filter {
             Self::Plugin => "plugin",
             Self::Constraint => "constraint",
             Self::Platform => "platform",
+            Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
             Self::HostPort => "host_port",
             Self::MaxReplicas => "max_replicas",
         }
@@ -176,6 +201,9 @@ impl Filter {
             Self::Plugin => "missing plugin",
             Self::Constraint => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
+            Self::CdiEngine => "CDI devices need Docker Engine 28.2",
+            Self::MissingDevice => "missing device",
+            Self::DeviceInUse => "device already in use",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
         }

@@ -64,6 +64,7 @@ text_enum!(
         Label = "label",
         Api = "api",
         Field = "field",
+        HostOption = "host-option",
         Global = "global",
         Managers = "managers",
         HostAccess = "host-access",

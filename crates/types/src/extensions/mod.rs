@@ -2,11 +2,14 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
+mod devices;
+pub mod host_access;
 pub mod placement;
 pub mod sidecar;
 pub mod volumes;
 
 pub mod schedule;
+pub mod sidecar;
 
 pub mod autoscale;
 
@@ -15,6 +18,7 @@ use crate::{
     access::{API_LABEL, ServiceAccount},
     canary::{self, CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy},
 };
+use host_access::HostOption;
 
 /// Names the signal that follows a new version of a secret or config. The tasks then keep running.
 pub const RELOAD_LABEL: &str = "swarm.reload";
@@ -46,6 +50,18 @@ struct Label {
     expected: &'static str,
     /// Stores the parsed value. Returns `None` and stores nothing if the value is malformed.
     parse: fn(&mut Extensions, &str) -> Option<()>,
+}
+
+/// [`host_access::HostSettings`] holds the values of these labels.
+macro_rules! host_label {
+    ($option:ident) => {
+        Label {
+            name: HostOption::$option.label(),
+            since: Release::FIRST,
+            expected: HostOption::$option.expected(),
+            parse: |_, value| HostOption::$option.accepts(value).then_some(()),
+        }
+    };
 }
 
 const LABELS: &[Label] = &[
@@ -154,6 +170,16 @@ const LABELS: &[Label] = &[
     route_label("swarm.route.middlewares"),
     route_label("swarm.route.protocol"),
     route_label("swarm.route.sticky"),
+    host_label!(Device),
+    host_label!(DeviceCgroupRule),
+    host_label!(Gpus),
+    host_label!(Ipc),
+    host_label!(Pid),
+    host_label!(Privileged),
+    host_label!(Runtime),
+    host_label!(SecurityOpt),
+    host_label!(ShmSize),
+    host_label!(Userns),
 ];
 
 /// The crate `swarm-routing` parses and checks the values of these labels.

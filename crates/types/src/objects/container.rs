@@ -127,6 +127,15 @@ pub struct SeccompOpts {
     pub profile: String,
 }
 
+impl SeccompOpts {
+    /// Stores a profile without its white space. Returns `None` if it is not JSON.
+    #[must_use]
+    pub fn custom(profile: &[u8]) -> Option<Self> {
+        let compact = serde_json::from_slice::<serde_json::Value>(profile).ok()?.to_string();
+        Some(Self { mode: "custom".to_owned(), profile: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, compact) })
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AppArmorOpts {

@@ -98,6 +98,9 @@ pub struct NodeDescription {
     /// The addresses of the host's interfaces. Only agents send them; the managers store them outside the description.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<std::net::IpAddr>,
+    /// Only agents send them; the managers store them outside the description.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<NodeDevice>,
 }
 
 impl NodeDescription {
@@ -117,6 +120,44 @@ impl NodeDescription {
         let tls = [&self.tls_info.trust_root, &self.tls_info.cert_issuer_subject, &self.tls_info.cert_issuer_public_key];
         let certificates = tls.into_iter().flat_map(|text| text.split(['\n', '\r', '\t'])).map(|line| ("certificate", line));
         names.into_iter().chain(platform).chain(labels).chain(plugins).chain(resources).chain(certificates)
+    }
+}
+
+/// A device that one task at a time gets. Each of its names is a path or a CDI name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeDevice {
+    /// The most stable name.
+    pub name: String,
+    pub aliases: Vec<String>,
+}
+
+impl NodeDevice {
+    /// A task holds each device as a named generic resource of this kind. No service may reserve the kind itself.
+    pub const KIND: &str = "swarm.device";
+    /// The CDI name for all devices of a kind.
+    pub const ALL: &str = "all";
+    /// Eight GPUs have up to 56 partitions.
+    pub const PER_NODE_MAX: usize = 64;
+    const ALIASES_MAX: usize = 5;
+    const NAME_BYTES_MAX: usize = 200;
+
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.aliases)
+    }
+
+    /// Drops the devices and aliases beyond the limits, and those with an unprintable or a repeated name.
+    pub fn enforce_limits(devices: &mut Vec<Self>) {
+        let mut names = std::collections::BTreeSet::new();
+        let mut is_valid = |name: &String| {
+            (1..=Self::NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) && names.insert(name.clone())
+        };
+        devices.truncate(Self::PER_NODE_MAX);
+        devices.retain(|device| is_valid(&device.name));
+        for device in devices {
+            device.aliases.truncate(Self::ALIASES_MAX);
+            device.aliases.retain(&mut is_valid);
+        }
     }
 }
 

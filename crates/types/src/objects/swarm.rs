@@ -63,6 +63,9 @@ pub struct SwarmSpec {
     /// update without it keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_access: Option<bool>,
+    /// Whether services may have devices and privileges; `None` is off. An update without this field keeps the stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_access: Option<bool>,
     /// `None` is `managers`. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_sharing: Option<ImageSharing>,

@@ -1,7 +1,7 @@
 //! Validates resource limits and reservations.
 
 use super::{InvalidSpec, MalformedSpec};
-use crate::{GenericResource, ResourceRequirements};
+use crate::{GenericResource, NodeDevice, ResourceRequirements};
 
 /// The smallest CPU limit or reservation: the kernel cannot meter less.
 pub const CPU_NANOS_MIN: i64 = 1_000_000;
@@ -37,7 +37,8 @@ pub fn check_resources(resources: &ResourceRequirements) -> Result<(), InvalidSp
     check_amounts(reserved.nano_cpus, reserved.memory_bytes)?;
     for resource in &reserved.generic_resources {
         match resource {
-            GenericResource::Discrete { value, .. } if *value >= 0 => {}
+            GenericResource::Discrete { kind, value } if *value >= 0 && kind != NodeDevice::KIND => {}
+            GenericResource::Named { kind, value } if !value.is_empty() && kind != NodeDevice::KIND => {}
             GenericResource::Discrete { kind, .. } | GenericResource::Named { kind, .. } => {
                 return Err(InvalidSpec::GenericKind(kind.clone()));
             }

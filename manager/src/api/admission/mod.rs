@@ -5,6 +5,7 @@
 
 mod api_port;
 mod autoscale;
+pub(super) mod host_access;
 pub(super) mod network;
 pub(super) mod node;
 pub(super) mod payload;

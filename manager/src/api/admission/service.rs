@@ -1,6 +1,8 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{StatefulSteps, StatelessSteps, api_port, autoscale, payload, plan_write, proxy, random_names, service_spec, templates};
+use super::{
+    StatefulSteps, StatelessSteps, api_port, autoscale, host_access, payload, plan_write, proxy, random_names, service_spec, templates,
+};
 use crate::api::{
     ApiError, Context, commit::WritePlan, request::ApiRequest, resolve, stack_policy::restriction_warning, status::ApiResult,
 };
@@ -73,7 +75,7 @@ impl StatefulSteps for CreateService {
         }
         let spec = resolve_networks(view, spec)?;
         check_exposure(view, &spec, None, self.step.as_ref())?;
-        let warning = restriction_warning(view, &spec.labels);
+        let warning = describe_consequences(view, &spec, None);
         Ok((spec, warning))
     }
 
@@ -179,7 +181,7 @@ impl StatefulSteps for UpdateService {
             only_scales: false,
             drops_previous: may_roll_back
                 && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
-            warning: restriction_warning(view, &spec.labels),
+            warning: describe_consequences(view, &spec, Some(&service.current.spec)),
             service,
             spec,
         })
@@ -302,6 +304,12 @@ fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, s
     if step.is_some() { Ok(()) } else { proxy::check_service(view, spec, existing) }
 }
 
+/// Returns the warnings about a new restriction and new host access, one in each line.
+fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&ServiceSpec>) -> Option<String> {
+    let lines = Vec::from_iter(restriction_warning(view, &spec.labels).into_iter().chain(host_access::describe_new_access(stored, spec)));
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
 /// Checks the canary that the update has started. A rollback starts none.
 fn finish_update(updated: &mut Service, is_rollback: bool, drops_previous: bool) -> Result<(), CanaryError> {
     if is_rollback && updated.canary.take().is_some() {
@@ -370,6 +378,7 @@ fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Servi
     let has_same_ports = existing.is_some_and(|service| service.current.spec.endpoint_spec == spec.endpoint_spec);
     let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
     guards.extend(is_sidecar(&spec.labels).then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))));
+    guards.extend(host_access::check_service(state, spec, existing)?);
     guards.extend(required_networks(state, spec)?.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)));
     guards.extend(payload::check_references_exist(state, spec.task_template.container_spec.as_ref())?);
     Ok(guards)

@@ -1,6 +1,6 @@
 //! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
 
-use super::{StatefulSteps, StatelessSteps, api_port, proxy, session};
+use super::{StatefulSteps, StatelessSteps, api_port, host_access, proxy, session};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, linearizable_state, require_cluster},
@@ -95,6 +95,7 @@ impl StatefulSteps for UpdateSwarm {
         // Docker's client drops these fields, because it does not know them.
         spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
+        spec.host_access = spec.host_access.or(cluster.api.spec.host_access);
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         spec.sticky_volumes = spec.sticky_volumes.or(cluster.api.spec.sticky_volumes);
@@ -102,6 +103,7 @@ impl StatefulSteps for UpdateSwarm {
         spec.api = spec.api.or(cluster.api.spec.api.take());
         spec.audit = spec.audit.or(cluster.api.spec.audit);
         let mut guards = api_port::check_settings(state, &spec)?;
+        guards.extend(host_access::check_settings(state, &spec)?);
         api_port::check_ui_host(state, &spec)?;
         let mut changes = Vec::new();
         if state.api_port().is_some() && spec.api.as_ref().is_some_and(|api| !api.enabled) {

@@ -46,6 +46,14 @@ pub(crate) fn inspect(context: &Context, request: &ApiRequest, view: &View) -> A
     json(StatusCode::OK, &to_api(view, resolve::node(view, &request.target)?, &context.store.peers()))
 }
 
+/// A client of named stacks sees neither the resources of nodes nor the tasks of other stacks.
+pub(crate) fn devices(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let node = resolve::node(view, &request.target)?;
+    let devices = if view.principal.rights.cluster { swarm_planner::device_statuses(&view.state, node) } else { Vec::new() };
+    json(StatusCode::OK, &devices)
+}
+
 /// Every node is `Accepted`, because a valid join token admits it immediately.
 #[derive(PartialEq, Eq)]
 enum Membership {

@@ -12,7 +12,7 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::sync::Arc;
-use swarm_access::{PolicyError, View, check_stack, describe_update, update_policy};
+use swarm_access::{PolicyError, View, check_stack, describe_update, stack_host_access, update_policy};
 use swarm_state::{Change, Guard, Object, Table};
 use swarm_summary::stacks::{describe_stack, find_stack, group_services};
 use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
@@ -35,6 +35,10 @@ pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult
     }
     objects.services = objects.services.into_iter().map(service_spec::complete).collect();
     json(StatusCode::OK, &check_stack(view, stack, &objects))
+}
+
+pub(crate) fn host_access(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    json(StatusCode::OK, &stack_host_access(view, visible_stack(view, request)?))
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {

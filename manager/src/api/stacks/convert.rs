@@ -14,7 +14,7 @@ use crate::api::{
 };
 use http::StatusCode;
 use std::time::Duration;
-use swarm_access::View;
+use swarm_access::{View, stack_host_access};
 use swarm_compose::Upload;
 use swarm_routing::check_route_labels;
 use swarm_types::{
@@ -50,6 +50,7 @@ fn convert_file(view: &View, name: &str, request: &ConvertRequest) -> ConvertRes
     let upload = Upload {
         stack: name,
         request,
+        host_options: &stack_host_access(view, name).options,
         is_stored: &is_stored,
         find_service: &|service| Some(&*state.service_named(service)?.current.spec).filter(|spec| stack_of(&spec.labels) == Some(name)),
         find_error: &|spec| validate(view, spec).err().map(|error| error.to_string()),

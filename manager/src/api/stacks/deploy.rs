@@ -105,10 +105,15 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
         is_kept
     });
     revision.source = restored.source;
+    let warnings = std::mem::take(&mut staging.warnings);
     stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
     let services = restored.services.iter().map(|service| service.spec.name.clone()).collect();
     let options = DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };
-    Ok(AdmittedDeployment { plan: StackPlan { base: describe_base(state, name), changes, ..StackPlan::default() }, revision, options })
+    Ok(AdmittedDeployment {
+        plan: StackPlan { base: describe_base(state, name), changes, warnings, ..StackPlan::default() },
+        revision,
+        options,
+    })
 }
 
 fn authored_by(view: &View, request: &ApiRequest) -> DeploymentOptions {

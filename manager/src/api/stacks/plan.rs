@@ -139,6 +139,7 @@ impl DryRun<'_> {
         let pruned = if request.prune { staging.services_beside(&steps) } else { BTreeSet::new() };
         let results = staging.put_each_service(&steps, &self.versions, &pruned);
         let staged: Vec<_> = results.into_iter().filter_map(|result| self.record(result)).collect();
+        self.plan.warnings.append(&mut staging.warnings);
         self.outcome = staging.state().clone();
         self.describe_services(view, staging.view(), &staged, &pruned);
 

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use swarm_state::Node;
-use swarm_types::{GenericResource, NodeDescription};
+use swarm_types::{GenericResource, NodeDescription, NodeDevice};
 
 /// Far above any real count. The scheduler adds the counts of one kind, and the sum must not overflow.
 const GENERIC_COUNT_MAX: i64 = 1 << 40;
@@ -37,6 +37,7 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(stored: &Node, c
         refusals.push(format!("the data path address {address} is not that of one host"));
     }
     claimed.host_addresses.truncate(NodeDescription::ADDRESSES_MAX);
+    NodeDevice::enforce_limits(&mut claimed.devices);
     let resources = &mut claimed.api.description.resources;
     resources.nano_cpus = resources.nano_cpus.max(0);
     resources.memory_bytes = resources.memory_bytes.max(0);

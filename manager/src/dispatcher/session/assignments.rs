@@ -255,6 +255,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
         generic_resources: task.generic_resources.to_vec(),
+        has_host_access: state.has_host_access(),
         restriction: task_restriction(state, task),
         existing_volumes: swarm_planner::existing_volumes(state, task),
         awaits_volumes: swarm_planner::awaits_volumes(state, task),

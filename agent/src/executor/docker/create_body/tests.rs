@@ -15,6 +15,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
     ContainerConfig {
         primary: None,
         stack: None,
+        host_settings: Default::default(),
         restriction: None,
         existing_volumes: Vec::new(),
         task_id,

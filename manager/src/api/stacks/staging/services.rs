@@ -7,6 +7,7 @@ use super::Staging;
 use crate::api::{
     ApiError,
     admission::{
+        host_access::describe_new_access,
         proxy,
         service::{StackStep, plan_stack_service, published_ports},
         service_spec,
@@ -104,6 +105,8 @@ impl Staging<'_> {
                 result => break result?,
             }
         };
+        let access = describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
+        self.warnings.extend(access.map(|text| format!("service {}: {text}", spec.name)));
         let planned =
             plan.changes.iter().find_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
         match stored.zip(planned) {

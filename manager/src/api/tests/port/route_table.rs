@@ -47,6 +47,7 @@ const EXPECTATIONS: &str = "
     DELETE /swarm/users/{id} admin 204 404
     GET /swarm/stacks viewer 200 200
     GET /swarm/stacks/{id} viewer 200 404
+    GET /swarm/stacks/{id}/host-access viewer 200 404
     POST /swarm/stacks/{id}/check viewer 200 404
     POST /swarm/stacks/{id}/convert deployer 200 403
     POST /swarm/stacks/{id}/plan deployer 200 403
@@ -61,6 +62,7 @@ const EXPECTATIONS: &str = "
     GET /events viewer 200 200
     GET /nodes viewer 200 200
     GET /nodes/{id} viewer 200 200
+    GET /swarm/nodes/{id}/devices viewer 200 200
     POST /nodes/{id}/update root 200 403
     DELETE /nodes/{id} root 200 403
     GET /tasks viewer 200 200

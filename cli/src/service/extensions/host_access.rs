@@ -1,0 +1,89 @@
+//! The flags of `docker run` for devices and privileges. On an update a flag replaces the stored value, and an empty one removes it.
+
+use super::merge_label;
+use crate::command_line::values;
+use crate::error::{CliError, CliResult};
+use crate::service::environment::open_error;
+use swarm_types::host_access::{HostOption, format_shm_size, seccomp_file};
+use swarm_types::{Labels, SeccompOpts, ServiceSpec};
+
+#[derive(clap::Args, Debug, Clone, Default, PartialEq)]
+pub(super) struct HostAccessFlags {
+    /// Give each task a device of its host, by path or CDI name; replaces the list, "" clears it
+    #[arg(long, value_name = "list")]
+    device: Vec<String>,
+    /// Add a rule to the cgroup's list of allowed devices; replaces the list, "" clears it
+    #[arg(long, value_name = "list")]
+    device_cgroup_rule: Vec<String>,
+    /// GPUs that each task gets for itself ("all", a number, "device=0,1")
+    #[arg(long, value_name = "gpu-request")]
+    gpus: Option<String>,
+    /// IPC mode ("host", "private", "shareable", "none")
+    #[arg(long, value_name = "string")]
+    ipc: Option<String>,
+    /// PID namespace ("host")
+    #[arg(long, value_name = "string")]
+    pid: Option<String>,
+    /// Give the tasks all capabilities and devices of their hosts
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    privileged: Option<bool>,
+    /// OCI runtime of the containers
+    #[arg(long, value_name = "string")]
+    runtime: Option<String>,
+    /// Security options; replaces the list, "" clears it
+    #[arg(long, value_name = "list")]
+    security_opt: Vec<String>,
+    /// Size of /dev/shm
+    #[arg(long, value_name = "bytes", value_parser = parse_shm_size)]
+    shm_size: Option<String>,
+    /// User namespace ("host")
+    #[arg(long, value_name = "string")]
+    userns: Option<String>,
+}
+
+impl HostAccessFlags {
+    pub(super) fn merge(&self, spec: &mut ServiceSpec) -> CliResult {
+        let join = |values: &[String]| (!values.is_empty()).then(|| values.join(","));
+        for (option, value) in [
+            (HostOption::Device, join(&self.device)),
+            (HostOption::DeviceCgroupRule, join(&self.device_cgroup_rule)),
+            (HostOption::Gpus, self.gpus.clone()),
+            (HostOption::Ipc, self.ipc.clone()),
+            (HostOption::Pid, self.pid.clone()),
+            (HostOption::Privileged, self.privileged.map(|is_set| if is_set { "true" } else { "" }.to_owned())),
+            (HostOption::Runtime, self.runtime.clone()),
+            (HostOption::SecurityOpt, self.merge_seccomp_profile(spec)?),
+            (HostOption::ShmSize, self.shm_size.clone()),
+            (HostOption::Userns, self.userns.clone()),
+        ] {
+            if let Some(value) = value.as_ref().filter(|value| !value.is_empty() && !option.accepts(value)) {
+                return Err(CliError::flags(format!("invalid argument {value:?} for \"--{option}\" flag: expected {}", option.expected())));
+            }
+            merge_label(&mut spec.labels, option.label(), value.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Replaces the profile in the spec. Returns the other security options as the value of their label.
+    fn merge_seccomp_profile(&self, spec: &mut ServiceSpec) -> CliResult<Option<String>> {
+        let Some(container) = spec.task_template.container_spec.as_mut().filter(|_| !self.security_opt.is_empty()) else { return Ok(None) };
+        if let Some(file) = self.security_opt.iter().rev().find_map(|option| seccomp_file(option)) {
+            let profile = std::fs::read(file).map_err(|error| CliError::new(open_error(file, &error)))?;
+            let seccomp = SeccompOpts::custom(&profile).ok_or_else(|| CliError::new(format!("the seccomp profile {file} is not JSON")))?;
+            container.privileges.get_or_insert_default().seccomp = Some(seccomp);
+        } else if let Some(privileges) = &mut container.privileges {
+            privileges.seccomp = None;
+        }
+        let others: Vec<_> = self.security_opt.iter().map(String::as_str).filter(|option| seccomp_file(option).is_none()).collect();
+        Ok(Some(others.join(",")))
+    }
+}
+
+fn parse_shm_size(text: &str) -> Result<String, String> {
+    if text.is_empty() { Ok(String::new()) } else { crate::service::flags::parse::bytes(text).map(format_shm_size) }
+}
+
+pub(super) fn describe(labels: &Labels) -> String {
+    let lines: Vec<_> = HostOption::in_labels(labels).map(|(option, value)| format!(" {option}:\t{value}\n")).collect();
+    if lines.is_empty() { String::new() } else { format!("Host Access:\n{}", lines.concat()) }
+}

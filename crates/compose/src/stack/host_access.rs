@@ -1,0 +1,137 @@
+//! Converts the keys for devices and privileges into labels. A key whose option the caller does not allow is ignored, with a warning.
+
+use super::context::StackContext;
+use crate::ComposeError;
+use crate::error::Result;
+use crate::node::Node;
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::host_access::{HostOption, format_shm_size, seccomp_file};
+use swarm_types::{SeccompOpts, ServiceSpec};
+
+const RESERVED_DEVICES: &str = "deploy.resources.reservations.devices";
+const KEYS: [(&str, HostOption); 10] = [
+    ("device_cgroup_rules", HostOption::DeviceCgroupRule),
+    ("devices", HostOption::Device),
+    ("gpus", HostOption::Gpus),
+    ("ipc", HostOption::Ipc),
+    ("pid", HostOption::Pid),
+    ("privileged", HostOption::Privileged),
+    ("runtime", HostOption::Runtime),
+    ("security_opt", HostOption::SecurityOpt),
+    ("shm_size", HostOption::ShmSize),
+    ("userns_mode", HostOption::Userns),
+];
+
+/// A key of a service, or one of its requests for devices.
+pub(super) struct HostKey<'a> {
+    name: &'static str,
+    option: HostOption,
+    node: Node<'a>,
+}
+
+/// Validates nothing, because an ignored key may have any value.
+pub(super) fn find_keys<'a>(service: &Node<'a>) -> Vec<HostKey<'a>> {
+    let mut keys = Vec::new();
+    for (name, option) in KEYS.into_iter().chain([(RESERVED_DEVICES, HostOption::Gpus)]) {
+        let Some(node) = name.split('.').try_fold(service.clone(), |node, key| node.get(key)) else { continue };
+        match option {
+            HostOption::Pid | HostOption::Ipc if node.value.as_str().is_some_and(|mode| mode.starts_with("service:")) => {}
+            HostOption::Gpus => keys.extend(node.items().unwrap_or_else(|_| vec![node]).into_iter().map(|node| {
+                let is_cdi = node.value["driver"].as_str() == Some("cdi");
+                HostKey { name, option: if is_cdi { HostOption::Device } else { option }, node }
+            })),
+            _ => keys.push(HostKey { name, option, node }),
+        }
+    }
+    keys
+}
+
+/// Whether this module converts or reports the service's key.
+pub(super) fn has_key(service: &Node<'_>, name: &str) -> bool {
+    find_keys(service).iter().any(|key| key.name == name)
+}
+
+/// Returns the ignored keys of all services, and the line that says what they need.
+pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<String>) {
+    let keys = context.section("services").values().flat_map(find_keys).filter(|key| !context.project.host_options.contains(&key.option));
+    let (names, grants): (BTreeSet<_>, BTreeSet<_>) =
+        keys.map(|key| (key.name.to_owned(), format!("--host-option {}", key.option))).unzip();
+    let [names, grants] = [names, grants].map(Vec::from_iter);
+    let hint = (!names.is_empty()).then(|| {
+        let [names, grants] = [names.join(", "), grants.join(" ")];
+        format!("{names}: Effective after `swarm update --host-access=on`, for an admin or a stack with the grant `{grants}`.")
+    });
+    (names, hint)
+}
+
+pub(super) fn apply_keys(context: &StackContext<'_>, service: &Node<'_>, spec: &mut ServiceSpec) -> Result<()> {
+    let mut labels: BTreeMap<HostOption, Vec<String>> = BTreeMap::new();
+    for key in find_keys(service).into_iter().filter(|key| context.project.host_options.contains(&key.option)) {
+        let HostKey { option, node, .. } = &key;
+        for value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
+            if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt) {
+                let path = context.project.path(file);
+                let profile = (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason })?;
+                let seccomp = SeccompOpts::custom(&profile).ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
+                spec.task_template.container_spec.get_or_insert_default().privileges.get_or_insert_default().seccomp = Some(seccomp);
+            } else if !option.accepts(&value) {
+                return Err(node.invalid(format!("must be {}", option.expected())));
+            } else if spec.labels.contains_key(option.label()) {
+                return Err(node.invalid(format!("conflicts with the label {}", option.label())));
+            } else if *option == HostOption::Gpus && labels.contains_key(option) {
+                return Err(node.invalid("must be the only request for GPUs"));
+            } else {
+                labels.entry(*option).or_default().push(value);
+            }
+        }
+    }
+    spec.labels.extend(labels.into_iter().map(|(option, values)| (option.label().to_owned(), values.join(","))));
+    Ok(())
+}
+
+fn read_values(HostKey { name, option, node }: &HostKey<'_>) -> Result<Vec<String>> {
+    Ok(match option {
+        HostOption::Device if *name == "devices" => node.items()?.iter().map(read_device).collect::<Result<_>>()?,
+        HostOption::Device => {
+            node.check_keys(&["capabilities", "driver", "device_ids"])?;
+            node.get("device_ids").ok_or_else(|| node.invalid("must have device_ids"))?.texts()?
+        }
+        HostOption::Gpus if node.value.is_mapping() => vec![read_gpu_request(node)?],
+        HostOption::DeviceCgroupRule | HostOption::SecurityOpt => node.texts()?,
+        HostOption::Privileged => Vec::from_iter(node.boolean()?.then(|| "true".to_owned())),
+        HostOption::ShmSize => vec![format_shm_size(node.bytes()?)],
+        HostOption::Gpus | HostOption::Ipc | HostOption::Pid | HostOption::Runtime | HostOption::Userns => vec![node.text()?],
+    })
+}
+
+fn read_device(node: &Node<'_>) -> Result<String> {
+    const PARTS: [&str; 3] = ["source", "target", "permissions"];
+    if !node.value.is_mapping() {
+        return node.text();
+    }
+    node.check_keys(&PARTS)?;
+    let source = node.get("source").ok_or_else(|| node.invalid("must have a source"))?.text()?;
+    // `docker compose config` writes all three parts for a CDI device too.
+    if !source.starts_with('/') {
+        return Ok(source);
+    }
+    Ok(PARTS.iter().filter_map(|part| node.get(part)).map(|part| part.text()).collect::<Result<Vec<_>>>()?.join(":"))
+}
+
+/// As in Compose, a request without a count and without ids takes all GPUs.
+fn read_gpu_request(node: &Node<'_>) -> Result<String> {
+    node.check_keys(&["capabilities", "driver", "count", "device_ids"])?;
+    let driver = node.get("driver").map(|driver| driver.text()).transpose()?;
+    if let Some(capabilities) = node.get("capabilities").filter(|_| driver.is_none())
+        && !capabilities.texts()?.iter().any(|name| name == "gpu")
+    {
+        return Err(capabilities.invalid("must include gpu; other devices need `driver: cdi` and device_ids"));
+    }
+    let selection = match (node.get("count"), node.get("device_ids")) {
+        (Some(_), Some(_)) => return Err(node.invalid("must not have both count and device_ids")),
+        (Some(count), None) => count.text()?,
+        (None, Some(ids)) => format!("device={}", ids.texts()?.join(",")),
+        (None, None) => "all".to_owned(),
+    };
+    Ok(selection + &driver.map(|driver| format!(",driver={driver}")).unwrap_or_default())
+}
