@@ -483,6 +483,10 @@ impl Reconciler {
                 let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
+                // The managers may give up the task and reassign its devices before the next list.
+                if matches!(kind, ContainerEventKind::Started) && !entry.record.devices.is_empty() {
+                    self.listed_as_running.iter_mut().for_each(|running| running.extend([task]));
+                }
                 let state = entry.record.status.state;
                 match kind {
                     ContainerEventKind::Died { exit_code } => entry.wake(Some(exit_code)),

@@ -6,6 +6,7 @@ use swarm_compose::{LoadOptions, Source, Stack, load};
 const FILES: &[(&str, &str)] = &[
     ("/app/web.env", "# a comment\nA=file\nC=\"quoted\"\nHOME\nGONE\n"),
     ("/app/key.txt", "s3cret"),
+    ("/app/seccomp.json", "{ }"),
     ("/app/part2.yml", "services: {b: {image: x}}"),
 ];
 
@@ -322,6 +323,34 @@ fn options_that_docker_ignores_change_no_spec_and_are_named() {
     ] {
         assert_eq!(of(&keys).spec.services[0].spec, of(&plain).spec.services[0].spec, "{keys}");
         assert_eq!(of(&keys).warnings[0], format!("Ignoring unsupported options: {name}\n"));
+    }
+}
+
+#[test]
+fn the_keys_for_host_access_are_converted_only_where_allowed() {
+    let reserve = |request: &str| format!("deploy: {{resources: {{reservations: {{devices: [{{{request}}}]}}}}}}");
+    for (keys, expected) in [
+        ("devices: [/dev/fuse, {source: /dev/a, target: /dev/b, permissions: r}]", r#""swarm.device":"/dev/fuse,/dev/a:/dev/b:r""#),
+        ("gpus: all, shm_size: 1.5gb, privileged: false", r#""swarm.gpus":"all","swarm.shm-size":"1536m""#),
+        ("gpus: [{device_ids: ['0', '2']}]", r#""swarm.gpus":"device=0,2""#),
+        (&reserve("driver: nvidia, count: 1, capabilities: [gpu]"), r#""swarm.gpus":"1,driver=nvidia""#),
+        (&reserve("capabilities: [gpu]"), r#""swarm.gpus":"all""#),
+        (&reserve("driver: cdi, device_ids: [a.com/b=c]"), r#""swarm.device":"a.com/b=c""#),
+        ("security_opt: ['seccomp:seccomp.json']", r#""Seccomp":{"Mode":"custom","Profile":"e30="}"#),
+        (&reserve("capabilities: [tpu]"), "must include gpu"),
+        ("gpus: [{count: 1}, {count: 2}]", "must be the only request"),
+        ("pid: 'container:db'", "pid must be host"),
+        ("pid: host, deploy: {labels: {swarm.pid: host}}", "conflicts with the label swarm.pid"),
+    ] {
+        let text = format!("services: {{a: {{image: x, {keys}}}}}");
+        let ignored = stack(&text).unwrap();
+        assert!(ignored.warnings[0].starts_with("Ignoring unsupported") && !serde_json_of(&ignored.spec).contains(expected), "{keys}");
+        let converted = with(&[&text], |mut project, options| {
+            project.host_options = swarm_types::host_access::HostOption::ALL.to_vec();
+            project.stack("s", options).inspect(|stack| assert!(stack.warnings.is_empty(), "{:?}", stack.warnings))
+        });
+        let result = converted.unwrap().map_or_else(|error| error.to_string(), |stack| serde_json_of(&stack.spec));
+        assert!(result.contains(expected), "{result}");
     }
 }
 

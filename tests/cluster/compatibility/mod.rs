@@ -4,5 +4,6 @@ pub(crate) mod clients;
 pub(crate) mod conformance;
 pub(crate) mod docker_cli;
 pub(crate) mod docker_py;
+mod host_access;
 pub(crate) mod newer_engine;
 pub(crate) mod swarm_cli;

@@ -14,6 +14,8 @@ use swarm_tests::{
     text_at,
 };
 
+use super::host_access;
+
 /// Port of the web image, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
 const PUBLISHED_PORT: u16 = 18_082;
@@ -27,6 +29,9 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the manager reaches the containers of either engine", remote_access_reaches_both_engines),
     ("a container that connects later resolves names on either engine", later_connections_resolve_names),
     ("a starting task is checked quickly, and keeps its retries", a_starting_task_is_checked_quickly),
+    ("the keys for privileges apply only once host access is on", host_access::keys_apply_once_access_is_on),
+    ("the flags of docker run reach either engine", host_access::flags_reach_both_engines),
+    ("a GPU is found, and has one task at a time", host_access::a_gpu_has_one_task),
     ("nothing is left on either engine", nothing_is_left),
     ("volumes, disk usage and pruning", |cluster| crate::compatibility::swarm_cli::host_commands(cluster, 2)),
 ];
@@ -78,6 +83,7 @@ fn remote_access_reaches_both_engines(cluster: &Cluster) -> Result<()> {
 
 fn set_up() -> Result<Cluster> {
     let cluster = mixed_cluster()?;
+    host_access::write_cdi_spec(&cluster)?;
     for name in ["front", "back"] {
         cluster.api(1, &Request::post("/networks/create", &json!({"Name": name, "Driver": "overlay"})))?.ok()?;
     }

@@ -109,8 +109,8 @@ fn generic_resources_are_assigned_until_exhausted(cluster: &Cluster) -> Result<(
     ensure!(assigned == ["blue", "red"], "{assigned:?}");
     update(cluster, "painter", "--replicas 3")?;
     wait_for_pending(cluster, "painter", 1, "no suitable node (insufficient resources on 3 nodes)")?;
-    let named = "invalid generic-resource request `GPU=red`, Named Generic Resources is not supported for service create or update";
-    expect_stderr(&swarm(cluster, &format!("service create --generic-resource GPU=red {SLEEP}"))?, 1, named)?;
+    let named = swarm(cluster, &format!("service create --no-resolve-image --generic-resource GPU=red {SLEEP}"))?;
+    ensure!(named.code() == Some(1) && named.stderr.contains("GPU=red needs host access"), "{named}");
     let spec = swarm_stdout(cluster, "service inspect --format '{{json .Spec.TaskTemplate.Resources.Reservations}}' painter")?;
     ensure!(spec == r#"{"GenericResources":[{"DiscreteResourceSpec":{"Kind":"GPU","Value":1}}]}"#, "{spec}");
     update(cluster, "painter", "--generic-resource-rm GPU")?;

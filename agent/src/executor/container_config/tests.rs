@@ -37,6 +37,20 @@ fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, C
 }
 
 #[test]
+fn only_the_assignment_gives_privileges_and_cdi_devices() {
+    let labels =
+        BTreeMap::from([("swarm.privileged", "true"), ("swarm.device", "a/gpu=all")].map(|(name, value)| (name.into(), value.into())));
+    let on_container = shared(ContainerSpec { labels: labels.clone(), ..image() });
+    let on_service = SharedSpec { service_labels: labels, ..shared(image()) };
+    let mut allowed = AssignedTask { has_host_access: true, ..task(1) };
+    assert_eq!(config(&task(1), &on_service).unwrap().host_settings, HostSettings::default());
+    assert_eq!(config(&allowed, &on_container).unwrap().host_settings, HostSettings::default());
+    allowed.generic_resources.push(GenericResource::Named { kind: NodeDevice::KIND.into(), value: "a/gpu=0".into() });
+    let expected = HostSettings { privileged: true, cdi_devices: ["a/gpu=0".into()].into(), ..HostSettings::default() };
+    assert_eq!(config(&allowed, &on_service).unwrap().host_settings, expected);
+}
+
+#[test]
 fn generic_resources_become_environment_variables() {
     let named = |value: &str| GenericResource::Named { kind: "gpu".into(), value: value.into() };
     let given = vec![named("a"), named("b"), GenericResource::Discrete { kind: "SSD".into(), value: 2 }];

@@ -29,7 +29,7 @@ use swarm_protocol::{
     Generation, NodeConfig, paths,
     usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
 };
-use swarm_types::{NodeDescription, Platform, RemoteManager, Resources};
+use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +73,7 @@ pub(crate) struct AgentSetup {
 }
 
 /// Runs until the process is killed.
-pub(crate) async fn run(setup: AgentSetup) {
+pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
     let usage_source = Arc::new(setup.clone());
     let hostname = format!("node-{}", setup.host_index);
     let (network_config, network_config_rx) = watch::channel(NetworkConfig::Unknown);
@@ -90,6 +90,7 @@ pub(crate) async fn run(setup: AgentSetup) {
         hostname,
         platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
         resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
+        devices: Vec::from_iter(has_gpu.then(|| NodeDevice { name: "sim/gpu=uuid".into(), aliases: vec!["sim/gpu=0".into()] })),
         ..NodeDescription::default()
     };
     let persisted = setup.persisted.lock().expect("the lock is not poisoned").clone();

@@ -1,6 +1,6 @@
 //! The container engine of a simulated host. It outlives its agent.
 //!
-//! This module adds random latency to the agent's fake engine, and checks that no two running containers share a host port or an address.
+//! This module adds random latency to the agent's fake engine, and checks that no running containers share a host port, a device or an address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,6 +70,7 @@ impl Engine {
 
 struct ContainerResources {
     ports: Vec<(PortProtocol, u32)>,
+    devices: BTreeSet<String>,
     addresses: Vec<(NetworkId, IpAddr)>,
 }
 
@@ -104,7 +105,7 @@ impl Hooks for EngineMonitor {
             Operation::Create(config) => {
                 let ports = config.host_ports.iter().map(|p| (p.protocol, p.published_port)).collect();
                 let addresses = config.attachments.iter().map(|a| (a.network, a.address.addr().into())).collect();
-                self.resources.insert(task, ContainerResources { ports, addresses });
+                self.resources.insert(task, ContainerResources { ports, devices: config.host_settings.cdi_devices.clone(), addresses });
             }
             Operation::Start => self.record_start(task),
             Operation::Stop | Operation::Remove => {
@@ -117,9 +118,12 @@ impl Hooks for EngineMonitor {
 
 impl EngineMonitor {
     fn record_start(&mut self, task: TaskId) {
-        let ContainerResources { ports, addresses } = &self.resources[&task];
+        let ContainerResources { ports, devices, addresses } = &self.resources[&task];
         if let Some(other) = self.running.iter().find(|other| self.resources[*other].ports.iter().any(|port| ports.contains(port))) {
             self.violation.get_or_insert(format!("{task} was started while {other} still had its port of the host"));
+        }
+        if let Some(other) = self.running.iter().find(|other| !self.resources[*other].devices.is_disjoint(devices)) {
+            self.violation.get_or_insert(format!("{task} was started while {other} still had its device"));
         }
         for address in addresses {
             if let Some(other) = self.addresses.lock().expect("the lock is not poisoned").insert(*address, task) {

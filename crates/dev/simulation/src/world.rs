@@ -3,6 +3,7 @@
 mod autoscale;
 mod convergence;
 mod deployments;
+mod devices;
 mod faults;
 mod networks;
 mod schedules;
@@ -60,6 +61,8 @@ const REINTRODUCE_AFTER: Duration = Duration::from_secs(120);
 /// One in this many worlds has permanently slow disks.
 const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
+/// In one of this many worlds the nodes have GPUs.
+const GPUS_EVERY: u64 = 167;
 /// One in this many worlds ends with the deployment of a stack.
 const DEPLOYMENT_EVERY: u64 = 11;
 /// One in this many worlds ends with a job on a schedule.
@@ -130,6 +133,7 @@ pub(crate) struct World {
     /// Only every second world has cluster networks, because they slow the simulation down.
     has_networks: bool,
     has_schedule: bool,
+    has_gpus: bool,
     has_deployment: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
@@ -166,6 +170,7 @@ impl World {
             clients_stop: Arc::default(),
             intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
             has_schedule: seed % SCHEDULE_EVERY == 41,
+            has_gpus: seed % GPUS_EVERY == 100,
             has_networks: seed % 2 == 1,
             has_deployment: seed % DEPLOYMENT_EVERY == 3,
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
@@ -227,7 +232,7 @@ impl World {
         self.net.set_power(&host_ip(host_index), true);
         let host = &mut self.hosts[host_index];
         (host.agent_restart_at, host.generation) = (None, Generation::default());
-        host.agent.start(agent::run(host.agent_setup.clone()));
+        host.agent.start(agent::run(host.agent_setup.clone(), self.has_gpus));
     }
 
     fn boot_manager(&mut self, host_index: usize) {
@@ -490,6 +495,9 @@ impl World {
         }
         if self.has_schedule {
             schedules::check_schedule(self)?;
+        }
+        if self.has_gpus {
+            devices::check_devices(self)?;
         }
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
         self.oracle.record_list(&self.oracle.known(), &names, "in the end");

@@ -3,6 +3,7 @@
 mod autoscale;
 mod canary;
 mod clocks;
+mod devices;
 mod full_nodes;
 mod global;
 mod jobs;

@@ -5,11 +5,9 @@
 mod devices;
 pub mod host_access;
 pub mod placement;
-pub mod sidecar;
-pub mod volumes;
-
 pub mod schedule;
 pub mod sidecar;
+pub mod volumes;
 
 pub mod autoscale;
 

@@ -88,6 +88,23 @@ mod tests {
     }
 
     #[test]
+    fn claimed_devices_are_few_printable_and_distinct() {
+        let stored = node(1, NodeState::Ready);
+        let names = ["a\n".to_owned(), "a".repeat(1000), "0".to_owned()].into_iter().chain((0..1000).map(|number| number.to_string()));
+        let devices = names.map(|name| NodeDevice { name, aliases: vec!["1".to_owned(); 10] }).collect();
+        let mut claimed = Node { devices, ..stored.clone() };
+        restrict_claims(&stored, &mut claimed, std::iter::empty);
+        assert!(
+            claimed
+                .devices
+                .iter()
+                .flat_map(NodeDevice::names)
+                .cloned()
+                .eq((0..NodeDevice::PER_NODE_MAX - 3).map(|number| number.to_string()))
+        );
+    }
+
+    #[test]
     fn claimed_resources_cannot_overflow_in_the_scheduler() {
         let count = |value| GenericResource::Discrete { kind: "gpu".into(), value };
         let stored = node(1, NodeState::Ready);

@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    fn cut_links(&mut self) {
+    pub(super) fn cut_links(&mut self) {
         let one_way = self.rng.percent(30);
         let side: Vec<bool> = (0..NODES).map(|_| self.rng.percent(50)).collect();
         self.record_event(format!("a partition isolates {side:?}, one-way: {one_way}"));

@@ -3,6 +3,7 @@
 mod autoscale;
 mod canary;
 mod deployments;
+mod host_access;
 mod plan_properties;
 mod plans;
 mod policies;
