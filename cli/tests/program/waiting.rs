@@ -27,6 +27,7 @@ fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value
         let response = match request.route.as_str() {
             "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 20).map(&tasks)?.into(),
             "GET /nodes" => json!([node]),
+            "GET /swarm/volume-uses" => json!([]),
             route if route.contains(" /nodes/") => node.clone(),
             _ => service.clone(),
         };

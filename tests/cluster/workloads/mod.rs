@@ -3,6 +3,7 @@
 mod autoscale;
 mod schedules;
 mod sidecars;
+mod sticky;
 mod volume_data;
 
 use crate::deployments::set_up;
@@ -11,6 +12,8 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::walkthrough::{build_images, run_walkthrough};
 
 const CHECKS: &[Check<Cluster>] = &[
+    ("sticky services wait for their volume, or move with it", sticky::services_wait_for_their_volume_or_move_with_it),
+    ("a deleted volume is an error until it is forgotten", sticky::a_deleted_volume_is_an_error_until_it_is_forgotten),
     ("the runs of a schedule outlast deployments, and keep their logs", schedules::runs_outlast_deployments),
     ("a sidecar starts, restarts and stops with its primary", sidecars::a_sidecar_lives_with_its_primary),
     ("the walkthrough of the unattended guestbook passes", walkthrough_passes),

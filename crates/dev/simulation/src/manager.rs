@@ -64,6 +64,7 @@ pub(crate) struct ManagerSetup {
     pub(crate) joined: Arc<Mutex<bool>>,
     /// Set once the manager was removed from Raft. Replaces the daemon's exit code.
     pub(crate) removed: Arc<Mutex<bool>>,
+    pub(crate) volumes: Option<Arc<dyn swarm_manager::volume_loop::VolumeCopier>>,
 }
 
 /// Runs until the process is killed.
@@ -125,6 +126,9 @@ pub(crate) async fn run(setup: ManagerSetup) {
     tokio::spawn(swarm_manager::payload_loop::run(store.clone()));
     tokio::spawn(planner_loop::run(store.clone(), planner_loop::PlannerMetrics::default()));
     tokio::spawn(planner_loop::canary::run(store.clone(), |_, _| None));
+    if let Some(volumes) = setup.volumes.clone() {
+        tokio::spawn(swarm_manager::volume_loop::run(store.clone(), volumes, Default::default()));
+    }
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
     *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });

@@ -8,6 +8,7 @@ mod faults;
 mod networks;
 mod schedules;
 mod sidecars;
+mod volumes;
 
 use crate::{
     agent::{self, PersistedState},
@@ -135,6 +136,8 @@ pub(crate) struct World {
     has_schedule: bool,
     has_gpus: bool,
     has_deployment: bool,
+    /// Such a world has no clients and no other phase.
+    moves_volumes: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
     has_sidecars: bool,
@@ -173,6 +176,7 @@ impl World {
             has_gpus: seed % GPUS_EVERY == 100,
             has_networks: seed % 2 == 1,
             has_deployment: seed % DEPLOYMENT_EVERY == 3,
+            moves_volumes: volumes::SEEDS.contains(&seed),
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
             has_sidecars: seed % sidecars::EVERY == 67,
@@ -186,7 +190,11 @@ impl World {
 
     /// Runs all phases. An error contains the violation and the preceding events.
     pub(crate) fn run(mut self) -> Result<Report, String> {
-        let result = self.bootstrap().and_then(|()| self.inject_faults()).and_then(|()| self.heal());
+        let result = if self.moves_volumes {
+            volumes::check_moves(&mut self)
+        } else {
+            self.bootstrap().and_then(|()| self.inject_faults()).and_then(|()| self.heal())
+        };
         result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", self.now, self.events.join("\n  ")))?;
         let (acknowledged, reads) = self.oracle.counts();
         let applied = self.newest.applied();
@@ -195,7 +203,7 @@ impl World {
         Ok(Report { acknowledged, reads, crashes: self.crashes, role_changes, applied, elapsed: self.now, trace })
     }
 
-    fn bootstrap(&mut self) -> Result<(), String> {
+    fn boot_cluster(&mut self) -> Result<(), String> {
         self.hosts[..INITIAL_MANAGERS].iter_mut().for_each(|host| host.is_member = true);
         self.hosts.iter().for_each(|host| host.manager_setup.disk.set_sync_time(self.sync_ms_max));
         for host_index in 0..INITIAL_MANAGERS {
@@ -206,7 +214,11 @@ impl World {
         (0..NODES).for_each(|host_index| self.boot_agent(host_index));
         let knows_all =
             |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == INITIAL_MANAGERS;
-        self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))?;
+        self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))
+    }
+
+    fn bootstrap(&mut self) -> Result<(), String> {
+        self.boot_cluster()?;
         let net = self.net.clone();
         let oracle = self.oracle.clone();
         let stop = Arc::clone(&self.clients_stop);
@@ -586,6 +598,7 @@ impl Host {
             joined: Arc::default(),
             removed: Arc::default(),
             has_autoscaler: false,
+            volumes: None,
         };
         let agent_setup = agent::AgentSetup {
             host_index,

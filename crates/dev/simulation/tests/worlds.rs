@@ -61,6 +61,12 @@ fn a_seed_is_deterministic() {
     assert_ne!(traces[0], traces[1]);
 }
 
+#[test]
+fn a_moving_volume_is_never_written_on_two_nodes() {
+    let output = simulate(&["--seeds", "7000000..7000020"]);
+    assert!(output.status.success(), "{}", output_text(&output));
+}
+
 /// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
 fn assert_detected(bug: &str, words: &[&str]) {

@@ -12,7 +12,8 @@ use swarm_types::TaskState;
 /// positive would lose a decision.
 pub(crate) fn is_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> bool {
     let steady = !pass.is_sidecar && pass.sidecar_count == 0 && has_steady_tasks(pass, key);
-    if cfg!(debug_assertions) && steady {
+    // A move of volumes may have edited the slot earlier in the pass.
+    if cfg!(debug_assertions) && steady && !pass.planning.is_edited(pass.id, key) {
         assert_steady(pass, key);
     }
     steady

@@ -30,6 +30,8 @@ pub(super) fn place_bound_tasks(
     tasks.sort_by_cached_key(|(_, task)| !matches!(pass.volumes.binding(task, pass.templates), Binding::Node { .. }));
     let failing = failing_nodes(pass, service, spec);
     let mut unbound = Group::new();
+    // Saves a check of all nodes for each further task that does not fit.
+    let mut last_failure: Option<(Binding, String)> = None;
     for (key, task) in tasks {
         match pass.volumes.binding(&task, pass.templates) {
             Binding::Unbound => unbound.push((key, task)),
@@ -39,13 +41,20 @@ pub(super) fn place_bound_tasks(
                 SEARCHING.clone_into(&mut task.status.message);
                 task.status.err.clear();
             }),
-            binding => match choose_node(&pass.volumes, binding, task.node_id, request, pass.loads, &failing) {
-                Ok(choice) => {
-                    assign(pass, service, key, task.id, choice, ASSIGNED);
-                    record_placement(pass, service, key, task.id);
+            binding => {
+                let repeated = last_failure.take().filter(|(failed, _)| *failed == binding && task.node_id.is_none());
+                let choose = || choose_node(&pass.volumes, binding.clone(), task.node_id, request, pass.loads, &failing);
+                match repeated.map_or_else(choose, |(_, reason)| Err(reason)) {
+                    Ok(choice) => {
+                        pass.volumes.record_placement(&task, choice.0, pass.now);
+                        assign(pass, service, key, task.id, choice, ASSIGNED);
+                    }
+                    Err(reason) => {
+                        keep_pending(pass, service, key, &task, &reason, reasons);
+                        last_failure = Some((binding, reason));
+                    }
                 }
-                Err(reason) => keep_pending(pass, service, key, &task, &reason, reasons),
-            },
+            }
         }
     }
     unbound
@@ -128,6 +137,7 @@ impl<'a> TargetCheck<'a> {
         let mut placed = Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
         placed.status.state = TaskState::Assigned;
         self.loads.replace(None, Some(&placed), &self.templates);
+        request.sidecars.add_loads(&placed, &mut self.loads, &self.templates);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use swarm_types::{NodeId, NodeState, TaskState, Timestamp};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    #[error("the swarm has no record of volume {0}: no replicated service or job has used it as a local volume")]
+    #[error("the swarm has no record of volume {0}: if a node has it, run `swarm volume adopt {0} NODE` first")]
     Unknown(String),
     #[error("volume {volume} is not on node {node}")]
     NotOnNode { volume: String, node: String },

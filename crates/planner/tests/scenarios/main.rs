@@ -18,4 +18,5 @@ mod sidecars;
 mod status;
 mod updates;
 mod versions;
+mod volumes;
 mod world;
