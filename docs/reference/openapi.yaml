@@ -20,6 +20,61 @@ servers:
   - url: http://localhost
     description: The Unix socket /run/swarm/swarm.sock. The host name is ignored. The cluster socket rejects restore and reconnect with 501.
 paths:
+  /swarm/rebalance:
+    get:
+      operationId: inspectRebalance
+      x-served-by: manager
+      summary: Show the last rebalance that had moves
+      description: A move leaves the list when its task is deleted.
+      responses:
+        "200":
+          description: The moves and their states.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Rebalance"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+    post:
+      operationId: startRebalance
+      x-served-by: manager
+      summary: Plan and start a rebalance
+      description: Serves `swarm node rebalance`. The managers perform the moves without the client. Only one rebalance runs at a time.
+      responses:
+        "200":
+          description: The plan.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Rebalance"}
+        "409": {$ref: "#/components/responses/Error"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+    delete:
+      operationId: cancelRebalance
+      x-served-by: manager
+      summary: Cancel the moves that have not begun
+      description: Serves `swarm node rebalance --cancel`.
+      responses:
+        "200":
+          description: The moves and their states.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Rebalance"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
+  /swarm/rebalance/plan:
+    get:
+      operationId: planRebalance
+      x-served-by: manager
+      summary: Plan a rebalance and change nothing
+      description: Serves `swarm node rebalance --dry-run`.
+      responses:
+        "200":
+          description: The plan.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Rebalance"}
+        "500": {$ref: "#/components/responses/NoLeader"}
+        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/doctor:
     get:
       operationId: doctor
@@ -1441,6 +1496,30 @@ components:
         Metric: {enum: [cpu, memory, requests]}
         Usage: {type: [number, "null"]}
         Target: {type: number}
+    Rebalance:
+      type: object
+      properties:
+        Moves:
+          type: array
+          items:
+            type: object
+            properties:
+              ServiceID: {type: string}
+              Service: {type: string}
+              Slot: {type: integer}
+              From: {type: string, description: A hostname.}
+              To: {type: string, description: A hostname.}
+              State: {type: string, enum: [waiting, moving, moved, failed, cancelled]}
+              Error: {type: string}
+        Skipped:
+          type: array
+          description: The services that a plan leaves alone.
+          items:
+            type: object
+            properties:
+              Service: {type: string}
+              Reason: {type: string}
+        Truncated: {type: boolean, description: Whether the plan has reached its size limit.}
     CanaryGroup:
       type: object
       properties:

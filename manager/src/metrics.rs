@@ -15,11 +15,11 @@ use axum::{Router, extract, response::IntoResponse, routing::get};
 use http::{StatusCode, header::CONTENT_TYPE};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_metrics::{Exposition, LabelSet};
-use swarm_planner::{device_statuses, service_status, waiting_reason};
+use swarm_planner::{device_statuses, rebalance_status, service_status, waiting_reason};
 use swarm_protocol::paths;
 use swarm_raftlog::SnapshotError;
 use swarm_state::{Service, State};
-use swarm_types::{NodeState, STACK_LABEL, Timestamp, host_access::HostOption};
+use swarm_types::{NodeState, STACK_LABEL, Timestamp, host_access::HostOption, placement::TaskMoveState};
 use tokio::sync::Mutex;
 
 struct MetricSources {
@@ -133,6 +133,10 @@ fn add_cluster(out: &mut Exposition, store: &Store) {
     out.add_gauge("raft_reachable_voters", "Voters that the leader reaches", voters.filter(|peer| peer.reachable != Some(false)).count());
     let count_nodes = |of: &NodeState| state.nodes().filter(|node| node.api.status.state == *of).count();
     out.add_gauges("nodes", "Nodes by state", NodeState::ALL.iter().map(|of| (LabelSet::new(&[("state", of.as_str())]), count_nodes(of))));
+    let moves = rebalance_status(&state).moves;
+    let count_moves =
+        |of: &TaskMoveState| (LabelSet::new(&[("state", of.as_str())]), moves.iter().filter(|entry| entry.state == *of).count());
+    out.add_gauges("rebalance_moves", "Moves of the last rebalance by state", TaskMoveState::ALL.iter().map(count_moves));
     let backup = state.cluster().and_then(|cluster| cluster.backed_up_at).map_or(0, |at| at.since(Timestamp::from_nanos(0)).as_secs());
     out.add_gauge("last_backup_timestamp_seconds", "The Unix time of the last saved backup, or zero", backup);
 }

@@ -3,6 +3,7 @@
 mod drain;
 mod ls;
 mod pretty;
+mod rebalance;
 mod role;
 mod update;
 
@@ -34,6 +35,9 @@ pub(crate) enum NodeCommand {
     /// Update a node
     #[command(override_usage = "[OPTIONS] NODE")]
     Update(update::UpdateArgs),
+    /// Move tasks to other nodes where that improves their spread
+    #[command(override_usage = "[OPTIONS]")]
+    Rebalance(rebalance::RebalanceArgs),
     /// Remove one or more nodes from the swarm
     #[command(override_usage = "[OPTIONS] NODE [NODE...]", alias = "remove")]
     Rm(RmArgs),
@@ -86,6 +90,7 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
         NodeCommand::Ps(args) => ps(&args, cli).await,
         NodeCommand::Drain(args) => drain::drain(&args, invocation, cli).await,
         NodeCommand::Update(args) => update::update(&args, invocation, cli).await,
+        NodeCommand::Rebalance(args) => rebalance::rebalance(&args, invocation, cli).await,
         NodeCommand::Rm(args) => rm(&args, invocation, cli).await,
         NodeCommand::Promote(args) => {
             invocation.at_least_one_arg(&args.nodes)?;

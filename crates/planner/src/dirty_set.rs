@@ -19,6 +19,8 @@ pub(crate) struct DirtySlots {
 #[derive(Debug, Default)]
 pub(crate) struct DirtySet {
     pub(crate) all: bool,
+    /// Whether the rules between services must be resolved again.
+    pub(crate) affinities: bool,
     services: BTreeMap<ServiceId, DirtySlots>,
     /// The nodes that may be overcommitted.
     pub(crate) nodes: BTreeSet<NodeId>,
@@ -39,6 +41,13 @@ impl DirtySet {
 
     pub(crate) fn mark_all_slots(&mut self, service: ServiceId) {
         self.services.entry(service).or_default().all = true;
+    }
+
+    /// Marks all slots of these services if any of them is marked.
+    pub(crate) fn mark_together(&mut self, services: &BTreeSet<ServiceId>) {
+        if services.iter().any(|id| self.services.contains_key(id)) {
+            services.iter().for_each(|id| self.mark_all_slots(*id));
+        }
     }
 
     pub(crate) fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {

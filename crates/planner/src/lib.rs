@@ -31,6 +31,7 @@ mod autoscale;
 mod canary;
 mod commands;
 mod payloads;
+mod rebalance;
 mod revisions;
 mod schedule;
 mod service_status;
@@ -48,6 +49,7 @@ mod spec_diff;
 mod template;
 mod waiting;
 
+pub use accounting::affinities::unresolved_affinities;
 pub use accounting::devices::device_statuses;
 pub use allocator::addresses::FreeAddresses;
 pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};
@@ -63,12 +65,14 @@ pub use commands::{
 };
 pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
 pub use defaults::{insert_defaults, normalized};
+pub use orchestrator::affinity::nodes_excluded_by_affinity;
 pub use payloads::{
     PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,
 };
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
+pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use schedule::{
     RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,

@@ -1,7 +1,7 @@
 //! Maintains the planner's indexes from state events, and runs the stages of a pass in order.
 
 use crate::{
-    accounting::{loads::Loads, quarantine::AddressQuarantine},
+    accounting::{affinities::Affinities, loads::Loads, quarantine::AddressQuarantine},
     allocator::{addresses, networks},
     attachments::reap_attachments,
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
@@ -12,6 +12,7 @@ use crate::{
     planning_pass::PlanningPass,
     predicates::is_drained,
     scheduler::{
+        claims::claim_nodes,
         schedule,
         swaps::{find_swaps, is_handover_blocked},
     },
@@ -40,6 +41,8 @@ pub struct Planner {
     globals: BTreeSet<ServiceId>,
     /// The services with unplaced tasks.
     waiting: BTreeSet<ServiceId>,
+    /// The services with a relocation that waits or runs.
+    relocating: BTreeSet<ServiceId>,
     /// The unschedulable tasks that fit once all their predecessors stop together.
     swappable: BTreeSet<TaskId>,
     /// The tasks without a service.
@@ -69,6 +72,7 @@ impl Planner {
             loads: Loads::default(),
             globals: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            relocating: BTreeSet::new(),
             swappable: BTreeSet::new(),
             attachments: BTreeMap::new(),
             dirty_set: DirtySet::default(),
@@ -188,9 +192,11 @@ impl Planner {
         self.dirty_set.all |= now < self.planned_at;
         self.planned_at = now;
         self.mark_all_if_invalidated(state);
+        self.resolve_affinities(state);
         self.mark_blocked_handovers(state);
         self.dirty_set.mark_due(now);
         let evicted = self.find_evictions(state);
+        self.mark_related_services();
         let loads = &mut self.loads;
         let dirty_set = &mut self.dirty_set;
         let mut pass =
@@ -287,6 +293,7 @@ impl Planner {
         let view = self.views.entry(service).or_default();
         view.replace(old.map(|t| &**t), new);
         set_membership(&mut self.waiting, service, !view.unplaced().is_empty());
+        set_membership(&mut self.relocating, service, !view.relocations().is_empty());
         if view.is_empty() {
             self.views.remove(&service);
         }
@@ -301,6 +308,9 @@ impl Planner {
         if old.is_some_and(|old| new.is_none_or(|new| old.endpoint != new.endpoint)) {
             // Another service may wait for a released port or address.
             self.loads.set_changed();
+        }
+        if old.map(|s| s.current.template) != new.map(|s| s.current.template) {
+            self.dirty_set.affinities |= old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
         }
         let only_bookkeeping = old.zip(new).is_some_and(|(old, new)| {
             old.current == new.current && old.update == new.update && old.job == new.job && old.stable() == new.stable()
@@ -349,6 +359,7 @@ impl Planner {
         if !std::mem::take(&mut self.dirty_set.all) {
             return;
         }
+        self.dirty_set.affinities = true;
         for id in state.services().map(|s| s.id).chain(self.views.keys().copied()) {
             self.dirty_set.mark_all_slots(id);
         }
@@ -362,13 +373,33 @@ impl Planner {
         if !self.loads.is_changed() {
             return;
         }
-        self.swappable = find_swaps(state, &self.views, &self.waiting, &self.templates);
+        self.swappable = find_swaps(state, &self.views, &self.waiting, &self.templates, &self.loads);
         for id in &self.waiting {
             let is_updating = state.service(*id).is_some_and(|service| service.rollout.is_some());
             if is_updating || self.views.get(id).is_some_and(|view| !view.handovers().is_disjoint(view.unplaced())) {
                 self.dirty_set.mark_service(*id);
             }
         }
+    }
+
+    fn resolve_affinities(&mut self, state: &State) {
+        let Self { loads, dirty_set, waiting, templates, .. } = self;
+        if std::mem::take(&mut dirty_set.affinities) {
+            let former = std::mem::replace(&mut loads.affinities, Affinities::of(state));
+            former.groups().chain(loads.affinities.groups()).flatten().for_each(|id| dirty_set.mark_all_slots(*id));
+            loads.set_changed();
+        }
+        if claim_nodes(state, waiting, templates, loads) {
+            loads.affinities.groups().flatten().for_each(|id| dirty_set.mark_all_slots(*id));
+            loads.set_changed();
+        }
+    }
+
+    /// Marks the services whose decisions depend on the tasks of other services.
+    fn mark_related_services(&mut self) {
+        let Self { loads, dirty_set, relocating, .. } = self;
+        relocating.iter().for_each(|id| dirty_set.mark_service(*id));
+        loads.affinities.groups().for_each(|group| dirty_set.mark_together(group));
     }
 
     /// Returns the tasks to evict and marks their slots. A node stays dirty while it is overcommitted.

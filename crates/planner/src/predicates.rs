@@ -4,6 +4,7 @@ use std::sync::Arc;
 use swarm_state::{Node, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
+    placement::TaskMoveState,
 };
 
 /// The status message of a task that the planner rejected because it no longer fits its node.
@@ -56,7 +57,15 @@ pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
     status.state == TaskState::Orphaned || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
 }
 
-/// Whether the task stays on a drained node only until its successor runs or is ready.
+pub(crate) fn relocation_state(task: &Task) -> Option<TaskMoveState> {
+    task.relocation.as_ref().map(|relocation| relocation.state)
+}
+
+pub(crate) fn has_open_relocation(task: &Task) -> bool {
+    relocation_state(task).is_some_and(|state| !state.is_final())
+}
+
+/// Whether a drain or a relocation keeps the task only until its successor runs or is ready.
 pub(crate) fn is_draining(task: &Task) -> bool {
     task.replaced && task.drain_deadline.is_some() && is_desired(task)
 }

@@ -1,6 +1,6 @@
 //! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history of that task.
 
-use crate::predicates::{awaits_handover, is_desired, is_unplaced};
+use crate::predicates::{awaits_handover, has_open_relocation, is_desired, is_unplaced};
 use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -91,12 +91,25 @@ pub(crate) struct ServiceView {
     failing: BTreeSet<SlotKey>,
     handovers: BTreeSet<SlotKey>,
     canaries: BTreeSet<SlotKey>,
+    relocations: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
     fn default() -> Self {
-        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries) = Default::default();
-        Self { by_number, by_node, by_primary, taken: 0, free: BTreeSet::new(), unscanned: 1, unplaced, failing, handovers, canaries }
+        let (by_number, by_node, by_primary, unplaced, failing, handovers, canaries, relocations) = Default::default();
+        Self {
+            by_number,
+            by_node,
+            by_primary,
+            taken: 0,
+            free: BTreeSet::new(),
+            unscanned: 1,
+            unplaced,
+            failing,
+            handovers,
+            canaries,
+            relocations,
+        }
     }
 }
 
@@ -122,6 +135,7 @@ impl ServiceView {
         set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
         set_membership(&mut self.handovers, key, slot.tasks.iter().any(|t| awaits_handover(t)));
         set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
+        set_membership(&mut self.relocations, key, slot.tasks.iter().any(|t| has_open_relocation(t)));
         if slot.tasks.is_empty() {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
@@ -188,6 +202,11 @@ impl ServiceView {
     /// Returns the slots whose newest task is a canary task.
     pub(crate) fn canaries(&self) -> &BTreeSet<SlotKey> {
         &self.canaries
+    }
+
+    /// Returns the slots with a relocation that waits or runs.
+    pub(crate) fn relocations(&self) -> &BTreeSet<SlotKey> {
+        &self.relocations
     }
 
     pub(crate) fn is_empty(&self) -> bool {

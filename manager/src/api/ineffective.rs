@@ -2,7 +2,7 @@
 //!
 //! A setting that is unsafe to ignore belongs in `unsupported.rs`.
 
-use swarm_planner::is_spread_descriptor;
+use swarm_planner::{is_spread_descriptor, unresolved_affinities};
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU,
@@ -65,6 +65,7 @@ pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
     let mut warnings: Vec<String> = matching(SERVICE, spec).chain(label_warnings(&spec.labels)).collect();
     let inactive = HostOption::in_labels(&spec.labels).filter(|_| !state.has_host_access());
     warnings.extend(inactive.map(|(option, _)| format!("the label {} has no effect while host access is off", option.label())));
+    warnings.extend(affinity_warnings(state, spec));
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
     let has_start_interval = container.healthcheck.as_ref().is_some_and(|health| health.start_interval != 0);
@@ -75,6 +76,14 @@ pub(super) fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
         ));
     }
     warnings
+}
+
+/// A missing service is no error, because `docker stack deploy` creates the services in any order.
+fn affinity_warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let scope =
+        swarm_types::access::stack_of(&spec.labels).map_or_else(|| "outside the stacks".to_owned(), |stack| format!("in stack {stack}"));
+    let names = unresolved_affinities(state, spec).into_iter();
+    names.map(move |name| format!("a swarm.placement label names the service {name}, which does not exist {scope} yet"))
 }
 
 /// Names the near misses of our labels, and the malformed labels that an earlier release has stored.

@@ -168,6 +168,10 @@ pub enum ApiError {
     #[error(transparent)]
     Constraint(#[from] ConstraintError),
     #[error(transparent)]
+    Affinity(#[from] swarm_types::placement::AffinityError),
+    #[error(transparent)]
+    RebalanceRunning(#[from] swarm_planner::RebalanceRunning),
+    #[error(transparent)]
     Label(#[from] MalformedLabel),
     #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
     AccountWithoutStack,
@@ -357,10 +361,10 @@ impl ApiError {
             Self::Denied(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
             Self::TooManyFailures(_) | Self::TooMany(_) => WireFormat::Plain(StatusCode::TOO_MANY_REQUESTS),
             Self::AccessEnded => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
-            Self::NoWebSocket | Self::PortOff | Self::UiHostRouted { .. } => WireFormat::Plain(StatusCode::BAD_REQUEST),
+            Self::Affinity(_) | Self::NoWebSocket | Self::PortOff | Self::UiHostRouted { .. } => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Schedule(_) | Self::Run(swarm_planner::RunError::NoSchedule(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::Run(_) => WireFormat::Plain(StatusCode::CONFLICT),
-            Self::User(UserError::Exists(_)) => WireFormat::Plain(StatusCode::CONFLICT),
+            Self::User(UserError::Exists(_)) | Self::RebalanceRunning(_) => WireFormat::Plain(StatusCode::CONFLICT),
             Self::User(_) | Self::VersionTooOld(_) | Self::VersionTooNew(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
             Self::PortOfApi(_) | Self::ApiPortPublished { .. } => WireFormat::Rpc(InvalidArgument),
             Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),

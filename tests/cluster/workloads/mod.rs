@@ -1,6 +1,7 @@
 //! Volumes, schedules, autoscaling, sidecars and placement, on three managers with the proxy on. Each check removes what it creates.
 
 mod autoscale;
+mod placement;
 mod schedules;
 mod sidecars;
 mod sticky;
@@ -20,6 +21,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the count follows the load, and no client changes it", autoscale::the_count_follows_the_load_and_no_client),
     ("PostgreSQL moves under writers and through crashes with every row", volume_data::postgres_keeps_every_committed_row),
     ("a vanished volume starts no task until an archive restores it", volume_data::an_archive_restores_a_vanished_volume),
+    ("services follow and avoid each other", placement::services_follow_and_avoid_each_other),
+    ("a rebalance fills new nodes, and leaves local data alone", placement::a_rebalance_fills_new_nodes),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

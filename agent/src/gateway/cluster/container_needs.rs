@@ -107,7 +107,7 @@ impl ContainerNeeds {
         let constraints = match config["Labels"][LABEL_CONSTRAINTS].as_str().unwrap_or_default().trim() {
             list if list.starts_with('[') => serde_json::from_str(list)
                 .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, format!("invalid label {LABEL_CONSTRAINTS}: {error}")))?,
-            text => text.split_terminator(',').map(|constraint| constraint.trim().to_owned()).collect(),
+            text => split_constraints(text),
         };
         let memory_bytes = ["MemoryReservation", "Memory"].iter().find_map(|field| host[field].as_i64().filter(|bytes| *bytes > 0));
         let bindings = host["PortBindings"].as_object().into_iter().flatten().flat_map(|(port, bindings)| {
@@ -170,11 +170,30 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// Splits at the commas outside the list of an `in`. The value after `==` or `!=` may have an unpaired parenthesis.
+fn split_constraints(text: &str) -> Vec<String> {
+    let mut constraints: Vec<String> = Vec::new();
+    let mut is_in_list = false;
+    for part in text.split_terminator(',').map(str::trim) {
+        match constraints.last_mut().filter(|_| is_in_list) {
+            Some(constraint) => constraint.extend([", ", part]),
+            None => constraints.push(part.to_owned()),
+        }
+        is_in_list = (is_in_list || part.contains('(') && !part.contains('=')) && !part.ends_with(')');
+    }
+    constraints
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
     use swarm_types::PortProtocol;
+
+    #[test]
+    fn a_comma_in_a_list_separates_no_constraints() {
+        assert_eq!(split_constraints("a==(, b in (c,d, e),f not in (g), h>1,"), ["a==(", "b in (c, d, e)", "f not in (g)", "h>1"]);
+    }
 
     #[test]
     fn the_needs_come_from_labels_mounts_and_ports() {

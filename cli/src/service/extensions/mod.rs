@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod host_access;
+mod placement;
 pub(super) mod schedule;
 mod sidecar;
 mod volumes;
@@ -23,6 +24,8 @@ pub(crate) struct ExtensionFlags {
     autoscale: autoscale::AutoscaleFlags,
     #[command(flatten)]
     host_access: host_access::HostAccessFlags,
+    #[command(flatten)]
+    affinity: placement::AffinityFlags,
 }
 
 impl ExtensionFlags {
@@ -33,6 +36,7 @@ impl ExtensionFlags {
         self.volumes.merge(spec);
         self.autoscale.merge(&mut spec.labels)?;
         self.host_access.merge(spec)?;
+        self.affinity.merge(&mut spec.labels);
         Ok(())
     }
 }
@@ -42,6 +46,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     let mut text = String::new();
     text.extend(sidecar::describe(service));
     text.push_str(&host_access::describe(&service.spec.labels));
+    text.push_str(&placement::describe(&service.spec.labels));
     text.extend(read_canary(service, cli).await?.as_ref().map(describe_canary));
     text.push_str(&schedule::describe(service, cli).await?);
     text.push_str(&volumes::describe(service, cli).await?);

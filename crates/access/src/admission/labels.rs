@@ -8,6 +8,7 @@ use swarm_types::{
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     host_access::HostOption,
+    placement::{NEVER_WITH_LABEL, WITH_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
 };
 
@@ -44,6 +45,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (swarm_types::volumes::STICKY_LABEL, LabelOwner::Service) => {}
             (AUTOSCALE_LABEL | AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
+            // Their names resolve only within the stack.
+            (WITH_LABEL | NEVER_WITH_LABEL, LabelOwner::Service) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that service.

@@ -184,10 +184,12 @@ fn has_started(task: &Task) -> bool {
 fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>) -> u64 {
     let placement = service.current.spec.task_template.placement.as_ref();
     let constraints = placement.and_then(|placement| parse_constraints(&placement.constraints).ok()).unwrap_or_default();
+    let excluded = swarm_planner::nodes_excluded_by_affinity(state, service);
     let is_eligible = |node: &Node| {
         let api = &node.api;
         let has_connected = !api.description.hostname.is_empty();
         let is_usable = has_connected && api.status.state != NodeState::Down && !api.description.engine.unresponsive;
+        let is_usable = is_usable && !excluded.contains(&api.id);
         is_usable && api.spec.availability == Availability::Active && constraints.iter().all(|constraint| constraint.matches(node))
     };
     slots.retain(|(_, node), _| node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node)));

@@ -6,6 +6,7 @@ mod deployments;
 mod devices;
 mod faults;
 mod networks;
+mod rebalance;
 mod schedules;
 mod sidecars;
 mod volumes;
@@ -66,6 +67,8 @@ const SLOW_SYNC_MS: u64 = 500;
 const GPUS_EVERY: u64 = 167;
 /// One in this many worlds ends with the deployment of a stack.
 const DEPLOYMENT_EVERY: u64 = 11;
+/// One in this many worlds ends with a rebalance.
+const REBALANCE_EVERY: u64 = 101;
 /// One in this many worlds ends with a job on a schedule.
 const SCHEDULE_EVERY: u64 = 127;
 /// One in this many worlds runs the autoscaler.
@@ -138,6 +141,7 @@ pub(crate) struct World {
     has_deployment: bool,
     /// Such a world has no clients and no other phase.
     moves_volumes: bool,
+    has_rebalance: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
     has_sidecars: bool,
@@ -175,6 +179,7 @@ impl World {
             has_schedule: seed % SCHEDULE_EVERY == 41,
             has_gpus: seed % GPUS_EVERY == 100,
             has_networks: seed % 2 == 1,
+            has_rebalance: seed % REBALANCE_EVERY == 73,
             has_deployment: seed % DEPLOYMENT_EVERY == 3,
             moves_volumes: volumes::SEEDS.contains(&seed),
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
@@ -502,6 +507,8 @@ impl World {
             deployments::check_deployment(self)?;
         } else if self.hosts[0].manager_setup.has_autoscaler {
             autoscale::check_autoscaling(self)?;
+        } else if self.has_rebalance {
+            rebalance::check_rebalance(self)?;
         } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }

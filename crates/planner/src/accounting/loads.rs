@@ -2,7 +2,7 @@
 //!
 //! A task is *staying* if it is desired and has no successor.
 
-use super::resources::GenericUsage;
+use super::{affinities::Affinities, resources::GenericUsage};
 use crate::{
     predicates::is_on_node,
     template::{HostPort, Template, Templates},
@@ -17,6 +17,8 @@ use swarm_types::{GenericResource, NodeId, ServiceId, SpecId, TaskState};
 
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
+    /// Says whose tasks attract or exclude those of a service.
+    pub(crate) affinities: Affinities,
     nodes: IdMap<NodeId, NodeLoad>,
     /// The existing nodes, ordered by their staying tasks as of the last [`Loads::sort`].
     by_staying: BTreeSet<LoadKey>,

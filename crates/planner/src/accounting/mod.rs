@@ -1,5 +1,6 @@
 //! Records which addresses, ports and resources of nodes are taken. The stages of a pass read and update these records.
 
+pub(crate) mod affinities;
 pub(crate) mod allocations;
 pub(crate) mod devices;
 pub(crate) mod loads;

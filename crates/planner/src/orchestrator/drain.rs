@@ -80,7 +80,7 @@ fn start_move(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, others:
     });
 }
 
-fn drain_settings(state: &State, service: &Service) -> UpdateSettings {
+pub(super) fn drain_settings(state: &State, service: &Service) -> UpdateSettings {
     let settings = UpdateSettings::of(service);
     if service.current.spec.update_config.is_some() || has_single_writer_storage(state, service) {
         return settings;
@@ -90,7 +90,7 @@ fn drain_settings(state: &State, service: &Service) -> UpdateSettings {
 
 /// Whether a slot has a writable mount that it shares with no other slot. The mount may be a network file system, on which two tasks of a
 /// database would corrupt the data.
-fn has_single_writer_storage(state: &State, service: &Service) -> bool {
+pub(crate) fn has_single_writer_storage(state: &State, service: &Service) -> bool {
     let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
     let specs = service.active_specs().chain(state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current));
     let mounts = specs.flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);

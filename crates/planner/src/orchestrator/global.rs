@@ -1,6 +1,7 @@
 //! Reconciles global services: one task on every eligible node. For a sidecar, each task of its primary takes the place of a node.
 
 use super::{
+    affinity::admits_global_task,
     handover::{cancel_abandoned_handover, start_ready_tasks},
     restart::{restart, should_restart, stopping_predecessor, waits_until},
     service_pass::ServicePass,
@@ -17,7 +18,7 @@ pub(crate) enum NodeEligibility {
     Deleted,
     /// The node is down or drained. Its task stops, but the node may return.
     Unavailable,
-    /// The node does not satisfy the constraints.
+    /// The node does not satisfy the constraints, or a rule about another service.
     Unsuitable,
     /// The node is paused, disconnected or unresponsive. It keeps its task and gets no new one.
     NotReady,
@@ -38,7 +39,7 @@ pub(crate) fn eligibility(pass: &ServicePass<'_, '_>, key: SlotKey) -> NodeEligi
     match node {
         None => NodeEligibility::Deleted,
         Some(node) if !may_run_tasks(Some(node)) => NodeEligibility::Unavailable,
-        Some(node) if !pass.template().fits(node) => NodeEligibility::Unsuitable,
+        Some(node) if !pass.template().fits(node) || !admits_global_task(pass, node) => NodeEligibility::Unsuitable,
         Some(node) if !is_ready(node) => NodeEligibility::NotReady,
         Some(_) => NodeEligibility::Eligible,
     }

@@ -6,6 +6,7 @@
 //! Invariant: updates and drains together keep no more slots deliberately down than the update's parallelism.
 
 use super::{
+    affinity::awaits_displaced_task,
     restart::{stopping_predecessor, waits_until},
     service_pass::ServicePass,
     update_settings::UpdateSettings,
@@ -55,6 +56,7 @@ pub(crate) fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),
+            None if awaits_displaced_task(pass, &task) => {}
             None => pass.edit(key, task.id, |task| {
                 task.desired_state = target_state;
                 task.start_after = None;

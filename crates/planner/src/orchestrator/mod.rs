@@ -3,15 +3,17 @@
 //! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, advances the update and trims the task
 //! history, in this order. The orchestrator chooses no nodes and no addresses.
 
+pub(crate) mod affinity;
 mod canary;
 mod dependencies;
-mod drain;
+pub(crate) mod drain;
 mod global;
 mod handover;
 mod job;
 pub(crate) mod orphans;
 mod reaper;
 mod reload;
+mod relocation;
 mod replicated;
 mod restart;
 mod scheduled_job;
@@ -34,6 +36,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     let is_global = mode.global.is_some() || mode.global_job.is_some();
     let mut pass = ServicePass::new(planning, id, is_global);
     record_volumes(&mut pass, dirty);
+    affinity::hold_pending_tasks(&mut pass);
     if let Some(schedule) = &pass.service().schedule {
         return scheduled_job::reconcile_scheduled_job(&mut pass, schedule);
     }
@@ -42,6 +45,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     }
     let mut keys = pass.dirty_keys(dirty);
     keys.extend(drain::slots_to_move(&pass));
+    keys.extend(relocation::open_slots(&pass));
     keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));
     keys.extend(pass.view.into_iter().flat_map(|view| view.canaries()));
     keys.retain(|key| !pass.planning.moving_slots.contains(&(id, *key)));
@@ -57,6 +61,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     }
     let scaled = if pass.is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
     let updated = updater::advance_update(&mut pass, &keys);
+    let relocated = if scaled.max(updated) == Progress::Complete { relocation::start_relocations(&mut pass) } else { Progress::Complete };
     if pass.service().canary.is_none() {
         // The update may have ended in this pass.
         canary::stop_surplus(&mut pass);
@@ -65,7 +70,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
         keys.extend(pass.planning.edited_slots(id));
     }
     let reaped = keys.into_iter().map(|key| reaper::reap(&mut pass, key)).max();
-    scaled.max(updated).max(reaped.unwrap_or(Progress::Complete))
+    scaled.max(updated).max(relocated).max(reaped.unwrap_or(Progress::Complete))
 }
 
 /// Runs before the pass stops a task, so that its successor finds the record.

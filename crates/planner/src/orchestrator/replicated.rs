@@ -3,12 +3,13 @@
 use super::{
     canary, drain,
     handover::{cancel_abandoned_handover, start_ready_tasks},
+    relocation,
     restart::{restart, stopping_predecessor, waits_until},
     service_pass::ServicePass,
 };
 use crate::{
     plan::Progress,
-    predicates::{is_desired, is_drained, is_draining, may_run_tasks},
+    predicates::{has_open_relocation, is_desired, is_drained, is_draining, may_run_tasks},
     service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
 };
@@ -22,6 +23,7 @@ use swarm_types::{NodeId, TaskState};
 
 /// Replaces the slot's tasks that ended or must leave their node, and starts the tasks that are ready.
 pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    relocation::advance_slot(pass, key);
     for task in pass.tasks(key).iter() {
         if !is_desired(task) {
             pass.finish_stopping(key, task);
@@ -30,7 +32,7 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 Some(at) => pass.recheck_at(at, key),
                 None => restart(pass, key, task),
             }
-        } else if task.node_id.is_some() {
+        } else if task.node_id.is_some() && !has_open_relocation(task) {
             match pass.planning.node(task.node_id) {
                 Some(node) if is_drained(node) => drain::move_task(pass, key, task),
                 Some(node) if may_run_tasks(Some(node)) && is_draining(task) => drain::cancel_move(pass, key, task),

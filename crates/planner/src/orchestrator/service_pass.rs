@@ -1,6 +1,9 @@
 //! Provides the operations on the tasks of one service that all parts of the orchestrator use.
 
-use super::update_settings::is_rolling_back;
+use super::{
+    affinity::{OccupiedNodes, awaits_displaced_task},
+    update_settings::is_rolling_back,
+};
 use crate::{
     defaults::TASK_HISTORY_LIMIT,
     dirty_set::DirtySlots,
@@ -14,7 +17,7 @@ use crate::{
 };
 use std::{
     borrow::Cow,
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -43,6 +46,7 @@ pub(crate) struct ServicePass<'w, 'a> {
     pub(crate) moving: Option<usize>,
     /// The number of slots that are deliberately down. Computed on first use.
     pub(crate) down: Option<usize>,
+    pub(super) occupied_nodes: OnceCell<OccupiedNodes>,
 }
 
 impl<'w, 'a> ServicePass<'w, 'a> {
@@ -68,6 +72,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             spec_diffs: RefCell::default(),
             moving: None,
             down: None,
+            occupied_nodes: OnceCell::new(),
         }
     }
 
@@ -226,7 +231,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             // An update recognizes its tasks by their creation time, and the leader that started it may have had a fast clock.
             task.created_at = task.created_at.max(rollout.started);
         }
-        if task.start_after.is_some() || task.predecessor.is_some() {
+        if task.start_after.is_some() || task.predecessor.is_some() || awaits_displaced_task(self, &task) {
             task.desired_state = TaskState::Ready;
         }
         self.planning.create(self.id, key, task);

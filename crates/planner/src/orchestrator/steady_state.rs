@@ -1,8 +1,8 @@
 //! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are in this state.
 
-use super::{global, orphans, reaper, replicated, service_pass::ServicePass};
+use super::{affinity::admits_global_task, global, orphans, reaper, replicated, service_pass::ServicePass};
 use crate::{
-    predicates::{is_desired, is_on_node, is_ready},
+    predicates::{has_open_relocation, is_desired, is_on_node, is_ready},
     slots::SlotKey,
     template::violates_own_placement,
 };
@@ -37,6 +37,9 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     if service.rollout.is_some() || pass.history_limit >= 0 && tasks.len() as u64 > pass.history_limit.unsigned_abs() {
         return false;
     }
+    if tasks.iter().any(|task| has_open_relocation(task)) {
+        return false;
+    }
     let Some((task, history)) = tasks.split_last() else { return false };
     if !history.iter().all(|t| t.status.state.is_terminal() && t.desired_state == TaskState::Shutdown) {
         return false;
@@ -53,5 +56,6 @@ fn has_steady_tasks(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
 fn is_well_placed(pass: &ServicePass<'_, '_>, task: &swarm_state::Task) -> bool {
     let load = task.node_id.and_then(|id| pass.planning.loads.node(id));
     let node = load.and_then(|load| load.node.as_deref()).filter(|node| is_on_node(task) && is_ready(node));
+    let node = node.filter(|node| !pass.is_global || admits_global_task(pass, node));
     node.is_some_and(|node| !violates_own_placement(task, node, pass.planning.templates)) && !pass.planning.evicted.contains(&task.id)
 }

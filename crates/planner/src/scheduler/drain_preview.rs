@@ -1,8 +1,8 @@
 //! Predicts where the tasks of a node go in a drain, with the filters and the ranking of a pass.
 
-use super::{filters::PlacementRequest, volumes::choose_node};
+use super::{affinity::placement_order, filters::PlacementRequest, volumes::choose_node};
 use crate::{
-    accounting::loads::Loads,
+    accounting::{affinities::Affinities, loads::Loads},
     predicates::{is_draining, is_live},
     template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
@@ -28,6 +28,7 @@ pub enum DrainOutcome {
 pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
     let mut templates = Templates::default();
     let mut loads = Loads::default();
+    loads.affinities = Affinities::of(state);
     state.specs().for_each(|spec| templates.insert(spec));
     for mut node in state.nodes().cloned() {
         if node.id() == drained {
@@ -37,7 +38,7 @@ pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome
     }
     state.tasks().filter(|task| task.node_id != Some(drained)).for_each(|task| loads.replace(None, Some(task), &templates));
     let mut tasks: Vec<_> = state.tasks_of_node(drained).filter(|task| is_live(task) && !is_draining(task)).collect();
-    tasks.sort_by_key(|task| (task.service_id, task.slot, task.id));
+    tasks.sort_by_key(|task| (task.service_id.map(|id| (placement_order(id, &loads), id)), task.slot, task.id));
     let primaries = tasks.iter().filter(|task| task.primary.is_none());
     let outcomes: BTreeMap<_, _> =
         primaries.filter_map(|task| Some((task.id, place_successor(state, task, &templates, &mut loads)?))).collect();

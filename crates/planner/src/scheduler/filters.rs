@@ -1,5 +1,6 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
+use super::affinity;
 use super::sidecars::SidecarTemplates;
 use crate::accounting::devices::{DeviceShortage, claim_devices};
 use crate::accounting::loads::{Loads, NodeLoad};
@@ -21,9 +22,11 @@ pub(crate) enum Filter {
     DeviceInUse,
     HostPort,
     MaxReplicas,
+    With,
+    NeverWith,
 }
 
-const FILTERS: [Filter; 10] = [
+const FILTERS: [Filter; 12] = [
     Filter::Ready,
     Filter::Resource,
     Filter::Plugin,
@@ -34,6 +37,8 @@ const FILTERS: [Filter; 10] = [
     Filter::DeviceInUse,
     Filter::HostPort,
     Filter::MaxReplicas,
+    Filter::With,
+    Filter::NeverWith,
 ];
 
 const NO_NODE: &str = "no suitable node";
@@ -103,6 +108,12 @@ impl<'a> PlacementRequest<'a> {
         if limit > 0 && u64::from(loads.of_service_on(self.service, id).all) >= limit {
             return Err(Filter::MaxReplicas);
         }
+        if !affinity::has_partners(self.service, node, loads) {
+            return Err(Filter::With);
+        }
+        if affinity::has_rival(self.service, id, loads) {
+            return Err(Filter::NeverWith);
+        }
         Ok(generic)
     }
 
@@ -160,13 +171,22 @@ impl FilterFailures {
 
     /// Returns the error for a task's status, with the most frequent reason first.
     pub(crate) fn explain(&self) -> String {
+        self.explain_with("", "")
+    }
+
+    /// Like [`Self::explain`], and names the other services that are in the way of this one.
+    pub(crate) fn explain_for(&self, service: ServiceId, loads: &Loads) -> String {
+        self.explain_with(&affinity::partner_names(service, loads), &affinity::rival_names(service, loads))
+    }
+
+    fn explain_with(&self, partners: &str, rivals: &str) -> String {
         let mut reasons: Vec<(u32, Filter)> =
             FILTERS.into_iter().map(|f| (self.0[f as usize], f)).filter(|(nodes, _)| *nodes > 0).collect();
         reasons.sort_by_key(|(nodes, filter)| (std::cmp::Reverse(*nodes), *filter));
         if reasons.is_empty() {
             return NO_NODE.to_owned();
         }
-        let texts: Vec<String> = reasons.into_iter().map(|(nodes, filter)| filter.explain(nodes)).collect();
+        let texts: Vec<String> = reasons.into_iter().map(|(nodes, filter)| filter.explain(nodes, partners, rivals)).collect();
         format!("{NO_NODE} ({})", texts.join("; "))
     }
 }
@@ -180,6 +200,10 @@ impl Filter {
         Some(found.min().map_or(Self::Ready, |(_, filter)| filter))
     }
 
+    pub(crate) fn is_in_explanation(self, text: &str) -> bool {
+        text.contains(self.phrase())
+    }
+
     /// Names the filter in the metrics.
     pub(crate) fn label(self) -> &'static str {
         match self {
@@ -191,6 +215,8 @@ impl Filter {
             Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
             Self::HostPort => "host_port",
             Self::MaxReplicas => "max_replicas",
+            Self::With => "with",
+            Self::NeverWith => "never_with",
         }
     }
 
@@ -206,15 +232,28 @@ impl Filter {
             Self::DeviceInUse => "device already in use",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::With => "must run with",
+            Self::NeverWith => "must never run with",
         }
     }
 
-    fn explain(self, count: u32) -> String {
+    /// Says why one node is rejected.
+    pub(super) fn describe(self) -> &'static str {
+        match self {
+            Self::With => "must run with a service that is missing there",
+            Self::NeverWith => "must never run with a service that is present there",
+            _ => self.phrase(),
+        }
+    }
+
+    fn explain(self, count: u32, partners: &str, rivals: &str) -> String {
         let phrase = self.phrase();
         let nodes = if count == 1 { "node" } else { "nodes" };
         match self {
             Self::Ready => format!("{count} {nodes} {phrase}"),
             Self::MaxReplicas => phrase.to_owned(),
+            Self::With => format!("{phrase} {partners}, missing on {count} {nodes}"),
+            Self::NeverWith => format!("{phrase} {rivals}, present on {count} {nodes}"),
             _ => format!("{phrase} on {count} {nodes}"),
         }
     }

@@ -3,6 +3,8 @@
 //! `filters` decides which nodes can run a task. `rank` and `spread` choose the best of them. A task gets a node only after the allocator
 //! has given it its addresses.
 
+pub(crate) mod affinity;
+pub(crate) mod claims;
 pub(crate) mod drain_preview;
 pub(crate) mod filters;
 pub(crate) mod placement_preview;
@@ -54,7 +56,8 @@ pub(crate) fn schedule(
     let mut placement_failures = Vec::new();
     let mut progress = Progress::Complete;
     // A sidecar has no choice of nodes, so it gets the resources that its predecessor has freed.
-    let services: BTreeSet<_> = marked.iter().chain(waiting).map(|id| (!is_sidecar_service(pass.state, *id), *id)).collect();
+    let order = |id| (!is_sidecar_service(pass.state, id), affinity::placement_order(id, pass.loads));
+    let services: BTreeSet<_> = marked.iter().chain(waiting).map(|id| (order(*id), *id)).collect();
     for (_, service) in services {
         if !marked.contains(&service) && !pass.loads.is_changed() {
             continue;
@@ -136,7 +139,7 @@ fn place_tasks(
             Err(filter) => {
                 let mut filter_failures = FilterFailures::default();
                 filter_failures.record(filter);
-                keep_pending(pass, service, key, &task, &filter_failures.explain(), &mut reasons);
+                keep_pending(pass, service, key, &task, &filter_failures.explain_for(service, pass.loads), &mut reasons);
             }
         }
     }
@@ -153,7 +156,7 @@ fn place_tasks(
             drop(task); // An unshared task is edited in place.
             assign(pass, service, key, id, choice, ASSIGNED);
         }
-        let reason = filter_failures.explain();
+        let reason = filter_failures.explain_for(service, pass.loads);
         for (key, task) in free {
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
         }
@@ -164,12 +167,21 @@ fn place_tasks(
 
 /// Yields the nodes for a group of tasks, best first.
 enum NodeSource {
+    /// Yields each of `nodes` once, and then turns into the ranking.
+    Preferred {
+        nodes: BTreeSet<NodeId>,
+        failing: BTreeSet<NodeId>,
+    },
     Queue(NodeQueue),
     Tree(SpreadTree),
 }
 
 impl NodeSource {
     fn new(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
+        Self::Preferred { nodes: &affinity::nodes_of_lone_followers(request.service, loads) - &failing, failing }
+    }
+
+    fn ranked(request: &PlacementRequest<'_>, loads: &Loads, failing: BTreeSet<NodeId>) -> Self {
         if request.template.spread.is_empty() {
             Self::Queue(NodeQueue::new(request, loads, failing))
         } else {
@@ -179,6 +191,14 @@ impl NodeSource {
 
     fn next(&mut self, request: &PlacementRequest<'_>, loads: &Loads, filter_failures: &mut FilterFailures) -> Option<NodeChoice> {
         match self {
+            Self::Preferred { nodes, failing } => {
+                let choice = std::iter::from_fn(|| nodes.pop_first()).find_map(|node| Some((node, request.check(node, loads).ok()?)));
+                if choice.is_some() {
+                    return choice;
+                }
+                *self = Self::ranked(request, loads, std::mem::take(failing));
+                self.next(request, loads, filter_failures)
+            }
             Self::Queue(queue) => queue.next(request, loads, filter_failures),
             Self::Tree(tree) => tree.next(request, loads, filter_failures),
         }

@@ -2,10 +2,12 @@
 
 use super::{
     NodeSource,
+    affinity::placement_order,
+    claims::node_to_claim,
     filters::{Filter, FilterFailures, PlacementRequest},
 };
 use crate::{
-    accounting::loads::Loads,
+    accounting::{affinities::Affinities, loads::Loads},
     plan::PlacementFailure,
     predicates::is_live,
     service_status::{job_size, replicas},
@@ -19,18 +21,20 @@ use swarm_types::{NodeId, ServiceId, TaskId, TaskState, sidecar::is_sidecar};
 /// Bounds the time of a preview. Further tasks count as fitting.
 const PLACEMENTS_MAX: usize = 20_000;
 
-/// Places the missing tasks of the stored services in this order, as if their outdated and surplus tasks had stopped.
+/// Places the missing tasks of the stored services in this order, partners first, as if their outdated and surplus tasks had stopped.
 #[must_use]
 pub fn preview_placement(state: &State, services: &[ServiceId]) -> Vec<PlacementFailure> {
     if services.is_empty() {
         return Vec::new();
     }
     let mut preview = PlacementPreview { templates: Templates::default(), loads: Loads::default(), placements_left: PLACEMENTS_MAX };
+    preview.loads.affinities = Affinities::of(state);
     state.specs().for_each(|spec| preview.templates.insert(spec));
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
     let changed: BTreeSet<_> = services.iter().collect();
-    let services: Vec<_> =
+    let mut services: Vec<_> =
         services.iter().filter_map(|id| state.service(*id)).map(|service| (service, kept_tasks(state, service))).collect();
+    services.sort_by_key(|(service, _)| placement_order(service.id, &preview.loads));
     let others = state.tasks().filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id))).map(|task| &**task);
     let kept = || services.iter().flat_map(|(_, kept)| kept).copied();
     let kept_ids: BTreeSet<_> = kept().map(|task| task.id).collect();
@@ -91,11 +95,14 @@ impl PlacementPreview {
                 assign(loads, choice)?;
                 unplaced -= 1;
             }
+            if unplaced > 0 && node_to_claim(state, &request, None, loads).is_some() {
+                return None;
+            }
         } else {
             for node in unserved_nodes(state, service, request.template, kept) {
                 match request.check(node.id(), loads) {
                     Ok(generic) => assign(loads, (node.id(), generic))?,
-                    Err(Filter::Ready) => {}
+                    Err(Filter::Ready | Filter::With | Filter::NeverWith) => {}
                     Err(filter) => {
                         failures.record(filter);
                         unplaced += 1;
@@ -103,7 +110,7 @@ impl PlacementPreview {
                 }
             }
         }
-        (unplaced > 0).then(|| PlacementFailure { service: service.id, tasks: unplaced, reason: failures.explain() })
+        (unplaced > 0).then(|| PlacementFailure { service: service.id, tasks: unplaced, reason: failures.explain_for(service.id, loads) })
     }
 }
 

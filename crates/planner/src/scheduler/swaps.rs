@@ -3,7 +3,7 @@
 //! Two services on one node may swap host ports, or CPU for memory. Neither new task fits when only its own predecessor stops, so both
 //! updates would wait forever. This module finds the new tasks that fit when all their predecessors stop together.
 
-use super::filters::PlacementRequest;
+use super::{affinity, filters::PlacementRequest};
 use crate::accounting::loads::Loads;
 use crate::{
     predicates::{awaits_handover, is_unschedulable, task_to_replace},
@@ -35,11 +35,16 @@ pub(crate) fn find_swaps(
     views: &BTreeMap<ServiceId, ServiceView>,
     waiting: &BTreeSet<ServiceId>,
     templates: &Templates,
+    loads: &Loads,
 ) -> BTreeSet<TaskId> {
     let mut nodes: BTreeMap<NodeId, Vec<Replacement<'_>>> = BTreeMap::new();
     for (service, view) in waiting.iter().filter_map(|id| Some((*id, views.get(id)?))) {
         for key in view.handovers().intersection(view.unplaced()) {
-            if let Some((node, replacement)) = blocked_replacement(state, service, view.tasks(*key), templates) {
+            if let Some((node, replacement)) = blocked_replacement(state, service, view.tasks(*key), templates)
+                && state
+                    .node(node)
+                    .is_some_and(|node| affinity::has_partners(service, node, loads) && !affinity::has_rival(service, node.id(), loads))
+            {
                 nodes.entry(node).or_default().push(replacement);
             }
         }

@@ -7,7 +7,7 @@ use super::{
     rank::NodeChoice,
 };
 use crate::{
-    accounting::loads::Loads,
+    accounting::{affinities::Affinities, loads::Loads},
     planning_pass::PlanningPass,
     slots::SlotKey,
     template::Templates,
@@ -84,7 +84,7 @@ pub(super) fn choose_node(
         Binding::Blocked(reason) => return Err(reason),
         Binding::Node { node, volume } => {
             let generic =
-                if preset.is_some() { Err("its primary is on another node") } else { request.check(node, loads).map_err(Filter::phrase) };
+                if preset.is_some() { Err("its primary is on another node") } else { request.check(node, loads).map_err(Filter::describe) };
             return generic.map(|generic| (node, generic)).map_err(|failure| records.explain_wait(&volume, node, failure));
         }
         Binding::New { excluded } => request.excluded_nodes = excluded,
@@ -92,7 +92,7 @@ pub(super) fn choose_node(
     }
     loads.sort();
     let choice = NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
-    choice.filter(|_| preset.is_none()).ok_or_else(|| failures.explain())
+    choice.filter(|_| preset.is_none()).ok_or_else(|| failures.explain_for(request.service, loads))
 }
 
 /// Checks whether a node fits all tasks of a move together.
@@ -106,6 +106,7 @@ impl<'a> TargetCheck<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
         let mut templates = Templates::default();
         let mut loads = Loads::default();
+        loads.affinities = Affinities::of(state);
         state.specs().for_each(|spec| templates.insert(spec));
         state.nodes().for_each(|node| loads.set_node(node.id(), Some(node.clone())));
         state.tasks().for_each(|task| loads.replace(None, Some(task), &templates));
@@ -132,7 +133,7 @@ impl<'a> TargetCheck<'a> {
         let generic = request.check(node.id(), &self.loads).map_err(|filter| VolumeError::Unfit {
             node: node.api.description.hostname.clone(),
             service: template.spec.service_name.clone(),
-            reason: filter.phrase(),
+            reason: filter.describe(),
         })?;
         let mut placed = Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
         placed.status.state = TaskState::Assigned;

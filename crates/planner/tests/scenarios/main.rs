@@ -12,6 +12,7 @@ mod networks;
 mod nodes;
 mod placement;
 mod random;
+mod relocation;
 mod restart;
 mod schedules;
 mod sidecars;

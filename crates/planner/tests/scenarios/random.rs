@@ -352,7 +352,7 @@ fn change_spec(spec: &mut ServiceSpec, kind: u8) {
 
 /// Runs `count` cases with a fixed seed, so that results are reproducible. `PROPTEST_CASES` sets another count and a random seed, for a
 /// longer search.
-fn cases(count: u32) -> ProptestConfig {
+pub(crate) fn cases(count: u32) -> ProptestConfig {
     let config = ProptestConfig { failure_persistence: None, max_shrink_iters: 4000, ..ProptestConfig::default() };
     match std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok()) {
         Some(cases) => ProptestConfig { cases, ..config },

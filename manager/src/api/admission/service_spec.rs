@@ -85,6 +85,7 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
         // Preferences are not validated. Stack files rely on that, so an unknown one only causes a warning.
         parse_constraints(&placement.constraints)?;
     }
+    swarm_types::placement::check_affinity(spec)?;
     let expanded = templates::expand_sample(spec).map_err(ApiError::Template)?;
     check_references(&expanded)?;
     check_socket_target(spec, &expanded)?;

@@ -9,6 +9,7 @@ pub(super) mod logs;
 pub(super) mod networks;
 pub(super) mod nodes;
 pub(super) mod payloads;
+pub(super) mod rebalance;
 pub(super) mod revisions;
 pub(super) mod routes;
 pub(super) mod services;

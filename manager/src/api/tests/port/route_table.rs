@@ -60,6 +60,10 @@ const EXPECTATIONS: &str = "
     POST /swarm/stacks/{id}/update root 200 403
     DELETE /swarm/stacks/{id} root 400 403
     GET /events viewer 200 200
+    GET /swarm/rebalance root 200 403
+    GET /swarm/rebalance/plan root 200 403
+    POST /swarm/rebalance root 200 403
+    DELETE /swarm/rebalance root 200 403
     GET /nodes viewer 200 200
     GET /nodes/{id} viewer 200 200
     GET /swarm/nodes/{id}/devices viewer 200 200

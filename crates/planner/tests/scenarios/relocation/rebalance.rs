@@ -1,0 +1,134 @@
+use super::*;
+use crate::world::{constrain, host_port};
+use swarm_planner::{cancel_rebalance, rebalance_status};
+
+fn states(world: &World) -> Vec<&'static str> {
+    rebalance_status(&world.state).moves.iter().map(|entry| entry.state.as_str()).collect()
+}
+
+/// Returns a world in which three of six replicas are about to move to n2.
+fn rebalancing(edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    let mut world = grown(World::with_nodes(1).service_with("web", 6, edit), 2);
+    start_rebalance(&mut world);
+    world
+}
+
+#[test]
+fn moves_start_first_within_the_update_policy_and_across_elections() {
+    let mut world = rebalancing(policy(2, 30));
+    let service = world.get("web").clone();
+    assert_eq!(world.step(), "supersede web.4\ncreate web.4 on n2\nsupersede web.5\ncreate web.5 on n2\n");
+    assert!(plan_rebalance(&world.state).start(&world.state, world.now).is_err());
+    world.settle_for(4);
+    assert_eq!(world.running("web"), 8);
+    world.elect_leader_after(1);
+    world.settle_for(24);
+    assert_eq!(states(&world), ["moved", "moved", "waiting"]);
+    world.node_state("n2", NodeState::Unknown);
+    world.settle_for(2);
+    world.node_state("n2", NodeState::Ready);
+    world.settle_for(5);
+    assert_eq!(world.spread("web"), [3, 3]);
+    assert_eq!(*world.get("web"), service);
+}
+
+#[test]
+fn single_replicas_fill_a_new_node_and_a_difference_of_one_stays() {
+    let mut world = grown((0..10).fold(World::with_nodes(2), |world, number| world.service(&format!("s{number}"), 1)), 3);
+    assert_eq!(Vec::from_iter(start_rebalance(&mut world).moves.iter().map(|entry| entry.to.as_str())), ["n3"; 3]);
+    world.settle_for(5);
+    assert_eq!(start_rebalance(&mut world), Rebalance::default());
+}
+
+#[test]
+fn spread_preferences_rank_before_nodes() {
+    let mut world = grown(World::with_nodes(1).service_with("web", 8, spread_over_zones), 3);
+    world.label("n3", "zone", "b");
+    assert_eq!(start_rebalance(&mut world).moves.len(), 6);
+    world.settle_for(30);
+    assert_eq!(world.spread("web"), [2, 2, 4]);
+}
+
+#[test]
+fn the_plan_says_why_it_leaves_a_service_alone() {
+    let mut world = World::with_nodes(1)
+        .global("agent")
+        .service_with("bind", 2, mount(MountType::Bind, "/srv"))
+        .service("cache", 2)
+        .service_with("db", 2, mount(MountType::Volume, "data"))
+        .service_with("pinned", 2, constrain(&["node.hostname==n1"]))
+        .service_with("web", 2, with("cache"));
+    world.add_service("job", ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() }, |_| {});
+    let plan = start_rebalance(&mut grown(world, 2));
+    assert_eq!(plan.moves, []);
+    assert_eq!(
+        Vec::from_iter(plan.skipped.iter().map(|skipped| format!("{}: {}", skipped.service, skipped.reason))),
+        [
+            "agent: it is a global service",
+            "bind: it mounts the path /srv of its node",
+            "cache: service web must run with it",
+            "db: it has the local volume data",
+            "job: it is a job",
+            "pinned: no suitable node (scheduling constraints not satisfied on 1 node)",
+            "web: no suitable node (must run with cache, missing on 1 node)",
+        ]
+    );
+}
+
+#[test]
+fn the_old_task_stays_if_the_new_one_fails_hangs_or_loses_its_node() {
+    let mut world = rebalancing(|_| {});
+    let before = ["web.4", "web.5", "web.6"].map(|slot| world.newest(slot).id);
+    world.settle_for(4);
+    world.report("web.4", TaskState::Failed);
+    world.step();
+    world.advance(700);
+    world.step();
+    world.down("n2");
+    world.settle_for(10);
+    assert_eq!(states(&world), ["failed"; 3]);
+    assert_eq!(["web.4", "web.5", "web.6"].map(|slot| world.newest(slot).id), before);
+    assert_eq!(world.running("web"), 6);
+}
+
+#[test]
+fn an_update_or_the_operator_cancels_the_moves() {
+    let mut world = rebalancing(|_| {}).settled();
+    world.commit(Actor::Operator, cancel_rebalance(&world.state, world.now));
+    world.settle_for(20);
+    assert_eq!(states(&world), ["moved", "cancelled", "cancelled"]);
+    let mut world = rebalancing(|_| {}).settled();
+    world.image("web", "image:2");
+    world.settle_for(20);
+    assert_eq!(states(&world), ["cancelled"; 3]);
+    assert_eq!((world.running("web"), world.update_status("web").as_str()), (6, "completed: update completed"));
+}
+
+#[test]
+fn a_drain_shares_the_parallelism() {
+    let mut world = grown(World::with_nodes(2).service_with("web", 6, policy(1, 0)), 3);
+    start_rebalance(&mut world);
+    world.settle();
+    world.drain("n2");
+    for _ in 0..30 {
+        world.step();
+        assert!(world.spread("web").iter().sum::<usize>() <= 7 && world.running("web") >= 5, "{}", world.tasks("web"));
+        world.run_agents();
+        world.advance(1);
+    }
+    assert_eq!(world.spread("web"), [3, 0, 3]);
+}
+
+#[test]
+fn a_move_waits_for_the_port_that_another_move_frees() {
+    let mut world = World::with_nodes(2).service_with("a", 1, |spec| {
+        host_port(80)(spec);
+        constrain(&["node.hostname not in (n3)"])(spec);
+    });
+    world = world.settled().service_with("b", 1, host_port(80));
+    world = world.service_with("x", 3, constrain(&["node.hostname==n1"])).service_with("y", 1, constrain(&["node.hostname==n2"]));
+    world = grown(world, 3);
+    start_rebalance(&mut world);
+    world.settle_for(10);
+    assert_eq!(["a", "b"].map(|name| world.spread(name)), [[0, 1, 0], [0, 0, 1]]);
+}
