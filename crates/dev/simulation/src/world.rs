@@ -512,11 +512,12 @@ impl World {
         } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
             self.check_clock_skew()?;
         }
-        if self.has_schedule {
-            schedules::check_schedule(self)?;
-        }
         if self.has_gpus {
             devices::check_devices(self)?;
+        }
+        // This phase is the last, because its job keeps running.
+        if self.has_schedule {
+            schedules::check_schedule(self)?;
         }
         let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
         self.oracle.record_list(&self.oracle.known(), &names, "in the end");
