@@ -28,6 +28,9 @@ pub(crate) enum Health {
     Updating,
     Starting,
     Healthy,
+    /// A job that waits for its next run.
+    Scheduled,
+    Suspended,
     Complete,
     #[default]
     Stopped,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use swarm_access::resolve;
 use swarm_planner::{DrainOutcome, preview_drain};
 use swarm_state::{Node, State, Task};
-use swarm_types::{Availability, Labels, Mount, MountType, NodeId, NodeState, Role, Timestamp, access::Right};
+use swarm_types::{Availability, Labels, NodeId, NodeState, Role, Timestamp, access::Right, volumes::local_volume_sources};
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -67,6 +67,7 @@ pub struct NodeDetail {
     engine_version: String,
     created_at: Timestamp,
     disk: Option<Disk>,
+    devices: Vec<swarm_types::host_access::DeviceStatus>,
 }
 
 #[derive(Serialize)]
@@ -103,6 +104,7 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail
         platform: format!("{}/{}", platform.os, platform.architecture).trim_matches('/').to_owned(),
         engine_version: shown.description.engine.engine_version.clone(),
         created_at: shown.created_at,
+        devices: if inputs.view.principal.rights.cluster { swarm_planner::device_statuses(&inputs.view.state, node) } else { Vec::new() },
         disk: inputs.usage.nodes.get(&node.id()).and_then(|usage| usage.disk).filter(|_| inputs.view.principal.rights.cluster),
     })
 }
@@ -129,19 +131,7 @@ pub fn drain(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<DrainM
 }
 
 fn local_volumes(state: &State, task: &Task) -> Vec<String> {
-    let is_local = |mount: &&Mount| {
-        let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-        driver.is_none_or(|driver| {
-            let is_remote = driver.options.get("type").is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
-            matches!(&*driver.name, "" | "local") && !is_remote
-        })
-    };
-    let mounts = state.spec(task.spec).into_iter().flat_map(|spec| &spec.template.container_spec).flat_map(|container| &container.mounts);
-    mounts
-        .filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
-        .filter(is_local)
-        .map(|mount| mount.source.clone())
-        .collect()
+    state.spec(task.spec).into_iter().flat_map(|spec| local_volume_sources(&spec.template)).map(str::to_owned).collect()
 }
 
 impl NodeRow {

@@ -79,6 +79,8 @@ fn placement_advice(task: &Task, now: Timestamp) -> &'static str {
         Some("constraint") => "Change the constraints of the service, or provide a node that satisfies them.",
         Some("platform") => "Use an image for the platform of the nodes.",
         Some("plugin") => "Install the plugin on a node.",
+        Some("device") => "Free the device, or add a node that has it.",
+        Some("with" | "never_with") => "Change the placement labels of the service, or make room on a node that satisfies them.",
         Some("host_port" | "max_replicas") => "Run fewer replicas, or add a node.",
         _ => "Start or activate a node.",
     }

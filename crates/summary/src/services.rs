@@ -8,9 +8,16 @@ use crate::{
     tasks::image_name,
 };
 use serde::Serialize;
-use swarm_access::resolve;
+use swarm_access::{View, resolve};
+use swarm_planner::{schedule_status, volume_uses};
 use swarm_state::Service;
-use swarm_types::{Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState, access::stack_of};
+use swarm_types::{
+    Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState, access::stack_of,
+    autoscale::AutoscalePolicy, host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
+};
+
+/// A run of a job on 1,000 nodes would otherwise fill the page.
+const TASKS_PER_RUN_MAX: usize = 5;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -21,6 +28,8 @@ pub struct ServiceRow {
     stack: String,
     image: String,
     mode: &'static str,
+    /// What decides the tasks, if the spec does not.
+    controller: Option<&'static str>,
     health: Health,
     running: u64,
     desired: u64,
@@ -46,6 +55,11 @@ pub struct ServiceDetail {
     updated_by: String,
     has_previous_spec: bool,
     canary: Option<swarm_types::deploy::CanaryStatus>,
+    schedule: Option<ScheduleStatus>,
+    primary: Option<Reference>,
+    sidecars: Vec<Reference>,
+    volumes: Page<VolumeUse>,
+    host_options: Vec<String>,
     command: Vec<String>,
     env: Vec<String>,
     labels: Labels,
@@ -102,7 +116,8 @@ pub fn detail(
 ) -> Result<ServiceDetail, SummaryError> {
     let view = inputs.view;
     let service = resolve::service(view, parameters.require("service")?)?;
-    let mut template = service.current.spec.task_template.clone();
+    let spec = &service.current.spec;
+    let mut template = spec.task_template.clone();
     view.redact(&mut template);
     let container = template.container_spec.take().unwrap_or_default();
     let references = |kind| dependencies(view, service, kind).into_iter().map(|(id, name)| Reference::new(kind, id, name)).collect();
@@ -112,9 +127,14 @@ pub fn detail(
         updated_by: service.updated_by.clone(),
         has_previous_spec: service.previous.is_some(),
         canary: swarm_planner::canary_status(&view.state, service, inputs.now, traffic),
+        schedule: describe_schedule(view, service),
+        primary: view.state.primary_of(spec).map(|primary| Reference::service(primary)),
+        sidecars: view.state.sidecars_of(spec).map(|sidecar| Reference::service(sidecar)).collect(),
+        volumes: parameters.page(volume_uses(&view.state, view.state.tasks_of_service(service.id).map(|task| &**task), None)),
+        host_options: HostOption::in_labels(&spec.labels).map(|(option, value)| format!("{option}={value}")).collect(),
         command: [container.command, container.args].concat(),
         env: container.env,
-        labels: service.current.spec.labels.clone(),
+        labels: spec.labels.clone(),
         ports: format_ports(&service.endpoint.ports),
         mounts: mounts
             .map(|mount| MountRow { r#type: mount.kind, source: mount.source, target: mount.target, read_only: mount.read_only })
@@ -126,6 +146,18 @@ pub fn detail(
         secrets: references(Kind::Secret),
         configs: references(Kind::Config),
     })
+}
+
+/// Keeps the newest tasks of each run, and prefers those with an error.
+fn describe_schedule(view: &View, service: &Service) -> Option<ScheduleStatus> {
+    let mut status = schedule_status(&view.state, service)?;
+    for run in &mut status.runs {
+        run.tasks.reverse();
+        run.tasks.sort_by_key(|task| task.error.is_empty());
+        run.tasks.truncate(TASKS_PER_RUN_MAX);
+        run.tasks.iter_mut().for_each(|task| view.redact_error(&mut task.error));
+    }
+    Some(status)
 }
 
 impl ServiceRow {
@@ -141,7 +173,12 @@ impl ServiceRow {
             name: spec.name.clone(),
             stack: stack_of(&spec.labels).unwrap_or_default().to_owned(),
             image: image_name(&spec.task_template).to_owned(),
-            mode: match spec.mode {
+            controller: match service.schedule {
+                Some(_) => Some("scheduled"),
+                None if is_sidecar(&spec.labels) => Some("sidecar"),
+                None => AutoscalePolicy::of(spec).map(|_| "autoscaled"),
+            },
+            mode: match inputs.view.state.effective_mode(service) {
                 ServiceMode { global: Some(_), .. } => "global",
                 ServiceMode { global_job: Some(_), .. } => "global-job",
                 ServiceMode { replicated_job: Some(_), .. } => "replicated-job",

@@ -8,7 +8,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
 use swarm_planner::{is_desired, is_on_node, job_size, replicas};
 use swarm_state::{IdMap, Service, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskSpec, Timestamp, UpdateState};
+use swarm_types::{
+    NodeId, ServiceId, TaskId, TaskSpec, Timestamp, UpdateState,
+    schedule::{Run, is_scheduled},
+    sidecar::is_sidecar,
+};
 
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -54,7 +58,7 @@ impl Tally {
             tasks.clear();
             tasks.extend(view.state.tasks_of_service(service.id));
             tally.add_to_nodes(&view.state, service, &tasks);
-            tasks.retain(|task| task.job_iteration == service.job.map(|job| job.job_iteration));
+            tasks.retain(|task| is_of_current_run(service, task));
             tally.add_service(&view.state, service, &tasks, now);
         }
         tally
@@ -88,7 +92,7 @@ impl Tally {
         let holders = slot_holders(tasks);
         let lost_node =
             tasks.iter().filter(|task| is_on_node(task) && Phase::of(task, state) == Phase::Lost).filter_map(|task| task.node_id).max();
-        let mut counts = ServiceTally { desired: count_desired(service, &holders), lost_node, ..ServiceTally::default() };
+        let mut counts = ServiceTally { desired: count_desired(state, service, &holders), lost_node, ..ServiceTally::default() };
         let mut comparisons = SpecComparisons::default();
         let ended = last_ended(tasks);
         for task in holders {
@@ -125,7 +129,11 @@ impl ServiceTally {
 
     fn rate_health(&self, service: &Service) -> Health {
         let has_error = self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow);
+        let is_idle = is_scheduled(&service.current.spec) && self.completed >= self.desired;
         match service.update.as_ref().map(|update| update.state) {
+            _ if failed_run(service).is_some() => Health::Degraded,
+            _ if is_idle && is_suspended(service) => Health::Suspended,
+            _ if is_idle => Health::Scheduled,
             _ if self.desired == 0 => Health::Stopped,
             _ if self.completed >= self.desired => Health::Complete,
             _ if has_error && self.steady + self.completed == 0 => Health::Down,
@@ -142,13 +150,36 @@ pub(crate) fn is_updating(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
-/// Unlike `service ls`, it counts the node of a global service while its task waits for a restart.
-fn count_desired(service: &Service, holders: &[&Arc<Task>]) -> u64 {
-    let mode = &service.current.spec.mode;
-    if mode.global.is_none() && mode.global_job.is_none() {
-        return mode.replicated_job.as_ref().map_or_else(|| replicas(service), |job| job_size(job).1);
+pub(crate) fn is_suspended(service: &Service) -> bool {
+    service.schedule.as_ref().is_some_and(|schedule| swarm_planner::is_suspended(schedule, &service.current.spec))
+}
+
+/// Returns the last run of a scheduled job, unless it succeeded.
+pub(crate) fn failed_run(service: &Service) -> Option<&Run> {
+    service.schedule.as_ref()?.last_verdict().filter(|run| run.state.is_failure())
+}
+
+/// The runs of a scheduled job may overlap. A service that is no job has one endless run.
+fn is_of_current_run(service: &Service, task: &Task) -> bool {
+    match &service.schedule {
+        Some(schedule) => task.job_iteration.is_some_and(|iteration| schedule.active.contains_key(&(iteration.index + 1))),
+        None => task.job_iteration == service.job.map(|job| job.job_iteration),
     }
-    holders.iter().map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64
+}
+
+/// Unlike `service ls`, it counts the node of a global service while its task waits for a restart.
+fn count_desired(state: &State, service: &Service, holders: &[&Arc<Task>]) -> u64 {
+    let owner = state.primary_of(&service.current.spec).map_or(service, |primary| primary);
+    let spec = &owner.current.spec;
+    if spec.mode.global.is_some() || spec.mode.global_job.is_some() {
+        return holders.iter().map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64;
+    }
+    match (&owner.schedule, &spec.mode.replicated_job) {
+        (Some(schedule), _) => schedule.active.values().map(|run| run.completions).sum(),
+        (None, Some(job)) => job_size(job).1,
+        (None, None) if is_sidecar(&spec.labels) => 0,
+        (None, None) => replicas(owner),
+    }
 }
 
 pub(crate) fn reservations(template: &TaskSpec) -> Usage {

@@ -80,7 +80,7 @@
               </div>
               {#if field.options}
                 <select id="field-{name}" bind:value={values[name]}
-                  >{#each field.options as option}<option>{option}</option>{/each}</select
+                  >{#each field.options as option}<option value={option}>{option || "default"}</option>{/each}</select
                 >
               {:else if field.type === "lines"}
                 <textarea id="field-{name}" rows={fields.length > 3 ? 2 : 7} placeholder={field.placeholder} bind:value={values[name]}

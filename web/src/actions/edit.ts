@@ -3,7 +3,7 @@
 import { join } from "shlex";
 import { connection } from "../api/connection.svelte";
 import { messageOf, request, withParams, type Params } from "../api/http";
-import { STACK_LABEL, type Labels, type Versioned } from "../api/objects";
+import { AUTOSCALE_LABEL, STACK_LABEL, type Labels, type Versioned } from "../api/objects";
 import type { Change, Field, Outcome } from "./action.svelte";
 
 /** Quotes each argument for a shell, because a deployer chooses the values that an admin copies. */
@@ -16,11 +16,16 @@ export const encodeBase64 = (bytes: Uint8Array) => btoa(Array.from(bytes, (byte)
 /** A rolling update raises the version without a change of the spec. */
 const ATTEMPTS_MAX = 5;
 
+/** The autoscaler may change the count at any time, and an update keeps it. */
+function omitAutoscaledCount(this: { Labels?: Labels }, key: string, value: unknown) {
+  return key === "Mode" && this.Labels?.[AUTOSCALE_LABEL] ? undefined : value;
+}
+
 /** Stores an edited spec, unless another client has changed the one that the user saw. */
 export async function updateSpec<Spec>(kind: string, seen: Versioned<Spec>, edit: (spec: Spec) => unknown, params: Params = {}) {
   for (let attempt = 1; ; attempt++) {
     const { Spec, PreviousSpec, Version } = await request<Versioned<Spec>>("GET", `/${kind}s/${seen.ID}`);
-    if (JSON.stringify([Spec, PreviousSpec]) !== JSON.stringify([seen.Spec, seen.PreviousSpec])) {
+    if (JSON.stringify([Spec, PreviousSpec], omitAutoscaledCount) !== JSON.stringify([seen.Spec, seen.PreviousSpec], omitAutoscaledCount)) {
       throw new Error(`The ${kind} has changed since this dialog opened, so nothing was applied. Open the dialog again.`);
     }
     edit(Spec);

@@ -2,6 +2,7 @@ import { connection, fetchSummary } from "../api/connection.svelte";
 import { request } from "../api/http";
 import type { NodeSpec, Versioned } from "../api/objects";
 import type { NodeRow } from "../api/summaries";
+import type { Rebalance } from "../api/workloads";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action } from "./action.svelte";
@@ -15,7 +16,8 @@ export async function drain(row: NodeRow): Promise<Action> {
   const volumes = [...new Set(moves.Rows.flatMap((move) => (move.Outcome === "moves" ? move.Volumes : [])))];
   const warnings = [
     waiting && `${count(waiting, "task")} will find no other node.`,
-    volumes.length && `The data in ${volumes.join(", ")} stays on ${row.Name}, and the moved tasks start without it.`,
+    volumes.length &&
+      `The data in ${volumes.join(", ")} stays on ${row.Name}, and the moved tasks start without it. Move it on the page “Volumes” first.`,
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({
@@ -32,6 +34,38 @@ export async function drain(row: NodeRow): Promise<Action> {
       warning: warnings.filter(Boolean).join(" "),
       command: command("node update --availability drain", row.Name),
       apply: () => updateSpec("node", node, (spec) => (spec.Availability = "drain")),
+    }),
+  };
+}
+
+export async function rebalance(): Promise<Action> {
+  const { Moves, Skipped, Truncated } = await request<Rebalance>("GET", "/swarm/rebalance/plan");
+  if (!Moves.length && !Skipped.length) throw new Error("No move would improve the spread.");
+  return {
+    title: "Rebalance the tasks",
+    verb: "Rebalance",
+    preview: () => ({
+      changes: [
+        ...Moves.map(({ Service, Slot, From, To }) => ({ name: `${Service}.${Slot}`, from: From, to: To })),
+        ...Skipped.map(({ Service, Reason }) => ({ name: Service, note: `It stays: ${Reason}` })),
+      ],
+      refusal: Moves.length ? undefined : "No task that may move would improve the spread.",
+      effect: `This moves ${count(Moves.length, "task")}. Each new task starts before the old one stops.`,
+      warning: Truncated ? "Another rebalance may move more." : "",
+      command: "swarm node rebalance",
+      apply: () => request("POST", "/swarm/rebalance"),
+    }),
+  };
+}
+
+export function cancelRebalance(): Action {
+  return {
+    title: "Stop the rebalance",
+    verb: "Stop the rebalance",
+    preview: () => ({
+      effect: "The waiting tasks stay where they are. A move that has begun continues.",
+      command: "swarm node rebalance --cancel",
+      apply: () => request("DELETE", "/swarm/rebalance"),
     }),
   };
 }

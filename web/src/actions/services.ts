@@ -10,7 +10,8 @@ import { command, diffSpecs, flags, inStack, pairEditor, pairs, parseCount, pars
 
 export const inspect = (row: { ID: string }) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
 
-function describeRollout({ Desired, Mode, Update }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
+function describeRollout({ Controller, Desired, Mode, Update }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
+  if (Controller === "scheduled") return { effect: "The next run has the change. This starts no run." };
   if (Mode.endsWith("job")) return { effect: "The job runs again." };
   if (!Desired) return { effect: "The service has no task to replace." };
   const isAtOnce = !Parallelism || Parallelism >= Desired;
@@ -37,6 +38,7 @@ export async function scale(row: ServiceRow): Promise<Action> {
     fields: { replicas: { label: "Replicas", type: "number", value: `${from}` } },
     preview({ replicas }) {
       const to = parseCount(replicas);
+      if (row.Controller === "autoscaled" && from && to) throw new Error("The load decides the count. Enter 0 to stop the service.");
       return {
         changes: to === from ? [] : [{ name: "Replicas", from: `${from}`, to: `${to}` }],
         effect: `This ${to > from ? "starts" : "stops"} ${count(Math.abs(to - from), "task")}.`,

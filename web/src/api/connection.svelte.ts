@@ -8,6 +8,7 @@ import type { Summaries, WatchMessage, WatchRequest } from "./summaries";
 /** The manager sends a message at least every five seconds. */
 const SILENCE_MS_MAX = 12_000;
 const RETRY_MS = 1000;
+const POLL_INTERVAL_MS = 2000;
 
 class Connection {
   state = $state<"connecting" | "live" | "offline" | "no-quorum" | "logged-out">("connecting");
@@ -58,6 +59,29 @@ export function live<Name extends keyof Summaries>(name: Name, params: () => Par
       subscription.readers.delete(reader);
       queueMicrotask(sendQueries);
     };
+  });
+  return reader;
+}
+
+/** Follows an endpoint that only the leader can answer, for as long as the calling component exists. */
+export function poll<T>(path: string): Live<T> {
+  const reader = new Live<T>();
+  $effect(() => {
+    if (connection.state !== "live") return;
+    let isPending = false;
+    const refresh = async () => {
+      if (isPending || document.hidden) return;
+      isPending = true;
+      const result = await request<T>("GET", path).then(
+        (value) => ({ value, error: undefined }),
+        (error) => ({ error }),
+      );
+      Object.assign(reader, result, { isLoading: false });
+      isPending = false;
+    };
+    void refresh();
+    const interval = setInterval(refresh, POLL_INTERVAL_MS);
+    return () => clearInterval(interval);
   });
   return reader;
 }

@@ -7,6 +7,7 @@ export type Right = "read" | "env" | "configs" | "logs" | "exec" | "scale" | "de
 export type UpdateState = "updating" | "paused" | "completed" | "rollback_started" | "rollback_paused" | "rollback_completed";
 
 export const STACK_LABEL = "com.docker.stack.namespace";
+export const AUTOSCALE_LABEL = "swarm.autoscale";
 
 export interface Rights {
   Role: Role;

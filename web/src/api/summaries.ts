@@ -3,6 +3,7 @@
 
 import type { CanaryStatus, Deployment, Revision } from "./deployments";
 import type { AuditRecord, Labels, RouteStatus, Severity, StackStatus, UpdateState, User } from "./objects";
+import type { ScheduleStatus, VolumeUse } from "./workloads";
 
 /**
  * Every page takes `offset`, `limit` (50, at most 200), `search` (a part of a name, or a prefix of an id), and `sort` (`KEY` or `-KEY`).
@@ -115,7 +116,7 @@ export interface EventRow {
 }
 
 /** From the worst to the best. `starting` lacks tasks without any error, and `stopped` has no desired task. */
-export type Health = "down" | "degraded" | "updating" | "starting" | "healthy" | "complete" | "stopped";
+export type Health = "down" | "degraded" | "updating" | "starting" | "healthy" | "scheduled" | "suspended" | "complete" | "stopped";
 
 /** `waiting` has no node or waits for a restart, and `lost` was last seen running on a node that is down. */
 export type Phase = "failed" | "lost" | "waiting" | "starting" | "stopping" | "running" | "complete" | "stopped";
@@ -137,6 +138,8 @@ export interface ServiceRow {
   /** Without its digest. */
   Image: string;
   Mode: "replicated" | "global" | "replicated-job" | "global-job";
+  /** What decides the tasks, if the spec does not. */
+  Controller: "scheduled" | "autoscaled" | "sidecar" | null;
   Health: Health;
   /** A job counts its completed and its total tasks. */
   Running: number;
@@ -151,6 +154,13 @@ export interface ServiceDetail extends ServiceRow {
   UpdatedBy: string;
   HasPreviousSpec: boolean;
   Canary: CanaryStatus | null;
+  /** Each run has at most five tasks. */
+  Schedule: ScheduleStatus | null;
+  Primary: Reference | null;
+  Sidecars: Reference[];
+  Volumes: Page<VolumeUse>;
+  /** For example `privileged=true`. */
+  HostOptions: string[];
   Command: string[];
   /** Values are redacted without the right `env`. */
   Env: string[];
@@ -213,6 +223,8 @@ export interface NodeDetail extends NodeRow {
   CreatedAt: string;
   /** The file system of the engine. */
   Disk: { Total: number; Used: number } | null;
+  /** `Task` is empty for a free device. */
+  Devices: { Names: string[]; Task: string; Missing: boolean }[];
 }
 
 export interface DrainMove {
@@ -272,6 +284,8 @@ export interface VolumeRow {
   Driver: string;
   Node: Reference;
   UsedBy: UsedBy;
+  /** `null` if the cluster has no record of the volume on this node. */
+  State: "current" | "moving" | "kept copy" | "unreachable" | null;
 }
 
 /** Samples by their time in Unix seconds. A time without a sample has no entry. `requests` and `errors` (5xx) are per second. */

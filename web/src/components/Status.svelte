@@ -3,12 +3,12 @@
   import { capitalize } from "../lib/format";
 
   const TONES = {
-    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create"],
-    busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update"],
-    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back"],
-    bad: ["down", "failed", "lost", "unreachable", "disconnected", "denied", "remove"],
+    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create", "scheduled", "moved"],
+    busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update", "moving"],
+    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended"],
+    bad: ["down", "failed", "lost", "unreachable", "disconnected", "denied", "remove", "timed-out"],
   };
-  const WORDS: Record<string, string> = { drain: "drained", pause: "paused" };
+  const WORDS: Record<string, string> = { drain: "drained", pause: "paused", "timed-out": "timed out" };
 
   let { state }: { state: string } = $props();
   const tone = $derived(Object.entries(TONES).find(([, states]) => states.includes(state))?.[0] ?? "idle");

@@ -16,13 +16,15 @@ export function bytes(value: number): string {
   return `${decimal(value / 1024 ** power)} ${units[power]}`;
 }
 
+export function duration(seconds: number): string {
+  const [size, unit] = seconds < 60 ? [1, "s"] : seconds < 3600 ? [60, "min"] : seconds < 172_800 ? [3600, "h"] : [86_400, "days"];
+  return `${Math.floor(seconds / size)} ${unit}`;
+}
+
 export function relativeTime(time: string, nowMs: number): string {
   const seconds = (nowMs - Date.parse(time)) / 1000;
-  const distance = Math.abs(seconds);
-  if (distance < 5) return "just now";
-  const [size, unit] = distance < 60 ? [1, "s"] : distance < 3600 ? [60, "min"] : distance < 172_800 ? [3600, "h"] : [86_400, "days"];
-  const text = `${Math.floor(distance / size)} ${unit}`;
-  return seconds > 0 ? `${text} ago` : `in ${text}`;
+  if (Math.abs(seconds) < 5) return "just now";
+  return seconds > 0 ? `${duration(seconds)} ago` : `in ${duration(-seconds)}`;
 }
 
 export const shortenDigest = (image: string) => image.replace(/(@sha256:\w{12})\w{52}$/, "$1…");

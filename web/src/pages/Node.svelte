@@ -56,6 +56,14 @@
           <dd><Time time={node.CreatedAt} /></dd>
           <dt>ID</dt>
           <dd><code>{node.ID}</code></dd>
+          {#if node.Devices.length}
+            <dt>Devices</dt>
+            <dd>
+              {#each node.Devices as { Names, Task, Missing }}
+                <p><code>{Names.join(", ")}</code><small>{Task ? `${Missing ? "Gone, and held" : "Held"} by ${Task}` : "Free"}</small></p>
+              {/each}
+            </dd>
+          {/if}
           <dt>Labels</dt>
           <dd>
             {#each pairs(node.Labels) as label}<span class="tag">{label}</span>{/each}

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { openAction } from "../actions/action.svelte";
-  import { addNode } from "../actions/nodes";
+  import { addNode, rebalance } from "../actions/nodes";
   import { can, live } from "../api/connection.svelte";
   import Heading from "../components/Heading.svelte";
   import Meter from "../components/Meter.svelte";
@@ -8,15 +8,20 @@
   import Table, { tableParams } from "../components/Table.svelte";
   import { bytes, capitalize, cores } from "../lib/format";
   import { pathTo } from "../lib/router.svelte";
+  import Rebalance from "../panels/workloads/Rebalance.svelte";
 
   const source = live("nodes", tableParams);
   const hasUsage = can("read", "");
   const columns = { Node: "name", State: "state", Role: "role", Tasks: "-tasks", ...(hasUsage && { CPU: "-cpu", Memory: "-memory" }) };
 </script>
 
-<Heading title="Nodes"
-  >{#if can("cluster")}<button class="button primary" onclick={() => openAction(addNode())}>Add a node</button>{/if}</Heading
->
+<Heading title="Nodes">
+  {#if can("cluster")}
+    <button class="button" onclick={() => openAction(rebalance())}>Rebalance</button>
+    <button class="button primary" onclick={() => openAction(addNode())}>Add a node</button>
+  {/if}
+</Heading>
+{#if can("cluster")}<Rebalance />{/if}
 <Table {source} {columns} noun="nodes" hint="">
   {#snippet row(node)}
     <tr>

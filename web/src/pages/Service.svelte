@@ -17,9 +17,11 @@
   import TaskTable from "../panels/TaskTable.svelte";
   import UpdateProgress from "../panels/UpdateProgress.svelte";
   import Usage from "../panels/Usage.svelte";
+  import Autoscaling from "../panels/workloads/Autoscaling.svelte";
+  import Schedule from "../panels/workloads/Schedule.svelte";
 
   const scope = { service: route.id };
-  const source = live("service", () => scope);
+  const source = live("service", () => ({ ...scope, limit: 5 }));
   const problems = live("problems", () => ({ ...scope, ...problemParams() }));
   const routes = live("routes", () => scope);
   const service = $derived(source.value);
@@ -40,12 +42,14 @@
 <Heading
   title={service?.Name ?? route.id}
   {parent}
-  text={service && `${service.Image} · ${service.Running} of ${count(service.Desired, "task")}`}
+  text={service && `${service.Image} · ${service.Schedule ? "scheduled job" : `${service.Running} of ${count(service.Desired, "task")}`}`}
   tabs={service && ["overview", can("logs") && "logs", "configuration", "history"]}
 >
   {#snippet status()}{#if service}<Status state={service.Health} />{/if}{/snippet}
-  {#if service && can("scale")}
-    {#if service.Mode === "replicated"}<button class="button" onclick={() => openAction(scale(service))}>Scale</button>{/if}
+  {#if service && can("scale") && !service.Schedule}
+    {#if service.Mode === "replicated" && service.Controller !== "sidecar"}<button class="button" onclick={() => openAction(scale(service))}
+        >Scale</button
+      >{/if}
     <button class="button" onclick={() => openAction(restart(service))}>Restart</button>
   {/if}
   {#if service && can("deploy")}
@@ -73,6 +77,8 @@
       {:else if service.Update?.State === "updating" || service.Update?.State === "rollback_started"}
         <div class="card padded"><UpdateProgress {service} /></div>
       {/if}
+      {#if service.Schedule}<Schedule {service} schedule={service.Schedule} />{/if}
+      {#if service.Controller === "autoscaled"}<Autoscaling />{/if}
       <Usage {scope} />
       <dl class="card padded">
         <div>
@@ -88,6 +94,30 @@
         {@render references("Networks", service.Networks)}
         {@render references("Secrets", service.Secrets)}
         {@render references("Configs", service.Configs)}
+        {#if service.Primary}{@render references("Sidecar of", [service.Primary])}{/if}
+        {#if service.Sidecars.length}{@render references("Sidecars", service.Sidecars)}{/if}
+        {#if service.Volumes.Total}
+          <div>
+            <dt>Volumes</dt>
+            <dd>
+              {#each service.Volumes.Rows as { Volume, Node, Sticky }}
+                <a class="tag" href={pathOf({ Kind: "volume", ID: Volume, Name: Volume })}>{Volume}</a>
+                <small>on {Node}, {Sticky ? "sticky" : "not sticky"}</small>
+              {/each}
+              {#if service.Volumes.Total > service.Volumes.Rows.length}<small
+                  >and {service.Volumes.Total - service.Volumes.Rows.length} more</small
+                >{/if}
+            </dd>
+          </div>
+        {/if}
+        {#if service.HostOptions.length}
+          <div>
+            <dt>Host access</dt>
+            <dd>
+              {#each service.HostOptions as option}<p><code>{option}</code></p>{/each}
+            </dd>
+          </div>
+        {/if}
       </dl>
       <TaskTable {scope} />
     {/if}

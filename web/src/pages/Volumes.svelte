@@ -1,26 +1,69 @@
 <script lang="ts">
-  import { live } from "../api/connection.svelte";
+  import { openAction } from "../actions/action.svelte";
+  import { forgetVolume, moveVolume, removeKeptCopy } from "../actions/volumes";
+  import { can, live } from "../api/connection.svelte";
+  import { request } from "../api/http";
+  import type { VolumeSizes } from "../api/workloads";
   import Heading from "../components/Heading.svelte";
+  import Status from "../components/Status.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
   import UsedBy from "../components/UsedBy.svelte";
-  import { count } from "../lib/format";
+  import { bytes, count } from "../lib/format";
   import { pathOf } from "../lib/router.svelte";
+  import { notifyError } from "../lib/toast.svelte";
+  import VolumeMoves from "../panels/workloads/VolumeMoves.svelte";
 
   const source = live("volumes", tableParams);
-  const columns = { Volume: "name", Node: "node", Driver: "", "Used by": "" };
+  const isAdmin = can("cluster");
+  /** By node and name. The nodes read every folder for this, so it runs only on request. */
+  let sizes = $state.raw<Map<string, string>>();
+  let isMeasuring = $state(false);
+  const columns = $derived({
+    Volume: "name",
+    Node: "node",
+    Driver: "",
+    ...(sizes && { Size: "" }),
+    "Used by": "",
+    ...(isAdmin && { Actions: "" }),
+  });
+
+  async function measure() {
+    isMeasuring = true;
+    const list = await request<VolumeSizes>("GET", "/swarm/volumes?size=true").catch(notifyError);
+    if (list) sizes = new Map(list.Volumes.map(({ NodeID, Name, Size }) => [NodeID + Name, Size === null ? "" : bytes(Size)]));
+    isMeasuring = false;
+  }
 </script>
 
-<Heading title="Volumes" text="A local volume stays on its node. The same name on two nodes is two volumes." />
+<Heading title="Volumes" text="A local volume stays on its node until you move it. The same name on two nodes is two volumes.">
+  {#if isAdmin}<button class="button" disabled={isMeasuring} onclick={measure}>{isMeasuring ? "Measuring…" : "Measure sizes"}</button>{/if}
+</Heading>
+{#if isAdmin}<VolumeMoves />{/if}
 {#if source.value?.SilentNodes}<p class="notice warn">
     The list may be incomplete, because {count(source.value.SilentNodes, "node")} did not report.
   </p>{/if}
 <Table {source} {columns} noun="volumes" hint="A node creates a volume when a task first mounts it.">
   {#snippet row(volume)}
     <tr>
-      <td><strong>{volume.Name}</strong></td>
+      <td
+        ><strong>{volume.Name}</strong>
+        {#if volume.State && volume.State !== "current"}<Status state={volume.State} />{/if}</td
+      >
       <td data-label="Node"><a href={pathOf(volume.Node)}>{volume.Node.Name}</a></td>
       <td>{volume.Driver}</td>
+      {#if sizes}<td class="nowrap" data-label="Size">{sizes.get(volume.Node.ID + volume.Name) || "Unknown"}</td>{/if}
       <td><UsedBy services={volume.UsedBy} /></td>
+      {#if isAdmin}
+        <td class="actions">
+          {#if volume.State === "current"}
+            <button class="button" onclick={() => openAction(moveVolume(volume))}>Move</button>
+          {:else if volume.State === "kept copy"}
+            <button class="button bad" onclick={() => openAction(removeKeptCopy(volume))}>Remove</button>
+          {:else if volume.State === "unreachable"}
+            <button class="button bad" onclick={() => openAction(forgetVolume(volume))}>Forget</button>
+          {/if}
+        </td>
+      {/if}
     </tr>
   {/snippet}
 </Table>

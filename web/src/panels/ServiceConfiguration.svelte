@@ -1,6 +1,9 @@
 <script lang="ts">
   import { join } from "shlex";
+  import { openAction } from "../actions/action.svelte";
   import { pairs } from "../actions/edit";
+  import { changeAutoscaling, changePlacement, changeSchedule } from "../actions/workloads";
+  import { can } from "../api/connection.svelte";
   import type { ServiceDetail } from "../api/summaries";
   import Time from "../components/Time.svelte";
   import { bytes, cores } from "../lib/format";
@@ -34,7 +37,19 @@
     </dl>
   </section>
   <section class="card">
-    <header><h2>Service</h2></header>
+    <header>
+      <h2 class="grow nowrap">Service</h2>
+      {#if can("deploy") && service.Controller !== "sidecar"}
+        {#if service.Mode.endsWith("job")}
+          <button class="button" onclick={() => openAction(changeSchedule(service))}>Schedule</button>
+        {:else}
+          {#if service.Mode === "replicated"}<button class="button" onclick={() => openAction(changeAutoscaling(service))}
+              >Autoscaling</button
+            >{/if}
+          <button class="button" onclick={() => openAction(changePlacement(service))}>Placement</button>
+        {/if}
+      {/if}
+    </header>
     <dl class="padded">
       {@render lines("ID", [service.ID])}
       <dt>Mode</dt>

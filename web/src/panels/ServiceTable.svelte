@@ -18,7 +18,7 @@
       <td><Status state={service.Health} /></td>
       <td class="nowrap" data-label="Tasks">
         {service.Running}/{service.Desired}
-        {#if service.Mode !== "replicated"}<span class="tag">{service.Mode}</span>{/if}
+        {#if service.Controller || service.Mode !== "replicated"}<span class="tag">{service.Controller ?? service.Mode}</span>{/if}
       </td>
       <UsageCells usage={service.Usage} />
       <td><Time time={service.UpdatedAt} /></td>

@@ -1,15 +1,15 @@
 //! Lists the deployments that need the operator.
 
 use super::Problem;
-use crate::{Inputs, Kind, Parameters, Reference, reasons::to_sentence};
+use crate::{Kind, Reference, reasons::to_sentence};
+use swarm_access::View;
 use swarm_deploy::stack_deployment;
 use swarm_types::{Severity, deploy::Outcome};
 
-/// The page of a stack shows its deployment in full, so a list for one stack omits it.
-pub(super) fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Vec<Problem> {
-    let stacks = inputs.view.state.stacks().iter().filter(|_| parameters.get("stack").is_none());
+pub(super) fn list(view: &View) -> Vec<Problem> {
+    let stacks = view.state.stacks().iter();
     let describe = |name: &str| {
-        let deployment = stack_deployment(inputs.view, name, None)?;
+        let deployment = stack_deployment(view, name, None)?;
         Some(Problem {
             severity: Severity::Warning,
             title: format!("The last deployment of {name} failed"),

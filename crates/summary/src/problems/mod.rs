@@ -4,13 +4,15 @@ mod cluster;
 mod deployment;
 mod problem;
 mod service;
+mod workloads;
 
 pub use problem::Problem;
 
 use crate::{Inputs, Kind, Page, Parameters, Reference, SummaryError, lists::route_matches};
 use std::{cmp::Reverse, collections::BTreeSet};
+use swarm_access::View;
 use swarm_state::Service;
-use swarm_types::{Finding, access::stack_of, routes::RouteList};
+use swarm_types::{Finding, Timestamp, access::stack_of, routes::RouteList};
 
 /// Ends the message about a route without tasks. The problem of its service explains that better.
 pub const NO_HEALTHY_TASK: &str = "has no healthy task";
@@ -34,11 +36,16 @@ pub fn list(
         // A proxy also reports the wrong port of a route, which is no fault of its node.
         let of_routes = routes.routes.iter().flat_map(|route| &route.problems).map(|finding| finding.message.as_str()).collect();
         problems = cluster::list(inputs, findings, &of_routes, node);
+        let nodes = view.state.nodes().filter(|other| node.is_none_or(|node| node == other.id()));
+        problems.extend(nodes.flat_map(|node| workloads::check_node(view, node, inputs.now)).map(|(_, problem)| problem));
     }
     if node.is_none() {
         problems.extend(service::list(inputs, is_match));
-        if service.is_none() {
-            problems.extend(deployment::list(inputs, parameters));
+        let services = view.services().into_iter().filter(|service| is_match(service));
+        problems.extend(services.flat_map(|service| workloads::check_service(view, service, inputs.now)).map(|(_, problem)| problem));
+        // The page of a stack shows its deployment in full.
+        if service.is_none() && parameters.get("stack").is_none() {
+            problems.extend(deployment::list(view));
         }
         let mut messages = BTreeSet::new();
         let faulty = routes.routes.iter().filter(|route| !route.problems.is_empty());
@@ -56,4 +63,13 @@ pub fn list(
     problems.retain(|problem| parameters.matches(&problem.title, ""));
     problems.sort_by_key(|problem| Reverse(problem.severity));
     Ok(parameters.page(problems))
+}
+
+/// Returns the problems that `swarm doctor` finds neither on a node nor in a waiting task.
+#[must_use]
+pub fn findings(view: &View, now: Timestamp) -> Vec<Finding> {
+    let of_services = view.services().into_iter().flat_map(|service| workloads::check_service(view, service, now));
+    let of_nodes = view.state.nodes().flat_map(|node| workloads::check_node(view, node, now));
+    let of_stacks = deployment::list(view).into_iter().map(|problem| ("deployment", problem));
+    of_services.chain(of_nodes).chain(of_stacks).map(|(check, problem)| problem.into_finding(check)).collect()
 }

@@ -26,8 +26,10 @@ pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> 
     for service in inputs.view.services() {
         let tally = &inputs.tally.services[&service.id];
         let mode = &service.current.spec.mode;
-        let lacks_node =
-            (mode.global.is_some() || mode.global_job.is_some()) && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
+        let lacks_node = (mode.global.is_some() || mode.global_job.is_some())
+            && service.schedule.is_none()
+            && tally.desired == 0
+            && inputs.now.since(service.updated_at) > PLAN_GRACE;
         if (tally.health >= Health::Complete && !lacks_node) || !is_match(service) {
             continue;
         }
@@ -65,7 +67,7 @@ fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, 
     };
     let mut advice = reason.advice.to_owned();
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
-        (FaultKind::NotRestarted, _) => {
+        (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
             advice = format!("{advice} `swarm service update --force {name}` starts it again.").trim_start().to_owned();
             "The restart policy allows no further attempt.".to_owned()
         }

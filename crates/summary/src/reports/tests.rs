@@ -152,7 +152,7 @@ fn volumes_are_listed_by_stack_while_their_node_reports() {
     world.record(200, &[report(1, &[])]);
     assert_eq!(world.usage.volumes.next_request().volume_revisions, [(node(1), 7)].into());
     let on_node = json!({"Kind": "node", "ID": node(1), "Name": "n1"});
-    let row = json!({"Name": "data1", "Stack": "shop", "Driver": "local", "Node": on_node, "UsedBy": {"Total": 1, "Rows": ["shop"]}});
+    let row = json!({"Name": "data1", "Stack": "shop", "Driver": "local", "State": null, "Node": on_node, "UsedBy": {"Total": 1, "Rows": ["shop"]}});
     assert_eq!(world.volumes(Some("shop"), ""), json!({"Total": 1, "Rows": [row], "SilentNodes": 1}));
     assert!(world.usage.volumes.visible_names(&world.view(Some("blog"))).eq(["data10"]));
     let last = &world.volumes(None, "sort=-name")["Rows"][0];

@@ -1,6 +1,6 @@
-//! Lists the named volumes of all engines.
+//! Lists the named volumes of all engines, and the recorded ones that no engine reports.
 
-use crate::{NaturalOrder, Page, Parameters, Reference, SummaryError, page::node_name};
+use crate::{Kind, NaturalOrder, Page, Parameters, Reference, SummaryError, page::node_name};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashSet},
@@ -8,8 +8,8 @@ use std::{
 };
 use swarm_access::View;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
-use swarm_state::{Node, Task};
-use swarm_types::{MountType, NodeId, SharedSpec, volumes::expand_source};
+use swarm_state::{CopyState, Node, Task};
+use swarm_types::{MountType, NodeId, NodeState, SharedSpec, volumes::expand_source};
 
 #[derive(Debug, Clone, Default)]
 pub struct ClusterVolumes {
@@ -33,6 +33,17 @@ struct VolumeRow {
     driver: String,
     node: Reference,
     used_by: Page<String>,
+    /// `None` if the cluster has no record of the volume on this node.
+    state: Option<&'static str>,
+}
+
+/// A volume on one node, which may have been removed.
+struct Location<'a> {
+    name: &'a str,
+    stack: &'a str,
+    driver: &'a str,
+    node: NodeId,
+    hostname: &'a str,
 }
 
 impl ClusterVolumes {
@@ -51,13 +62,24 @@ impl ClusterVolumes {
     /// Computes the summary `volumes`.
     pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<impl Serialize + use<>, SummaryError> {
         let is_by_node = parameters.sort_key(&["name", "node"])? == "node";
-        let mut nodes = parameters.node(view)?.map_or_else(|| view.state.nodes().collect(), |node| vec![node]);
-        nodes.sort_by_key(|node| NaturalOrder(node_name(node)));
-        let volumes = nodes.iter().enumerate().flat_map(|(rank, node)| self.visible_on(view, node.id()).map(move |volume| (rank, volume)));
-        let matching = volumes.filter(|(_, volume)| parameters.matches_stack(Some(&volume.stack)) && parameters.matches(&volume.name, ""));
-        let page = parameters.sorted_page(matching, |&(rank, volume)| (is_by_node.then_some(rank), NaturalOrder(&volume.name), rank));
+        let only = parameters.node(view)?;
+        let nodes = only.map_or_else(|| view.state.nodes().collect(), |node| vec![node]);
+        let mut recorded = recorded_locations(view);
+        recorded.retain(|(node, _), _| only.is_none_or(|only| only.id() == *node));
+        let mut locations = Vec::new();
+        for node in &nodes {
+            for NamedVolume { name, driver, stack } in self.visible_on(view, node.id()) {
+                recorded.remove(&(node.id(), name.as_str()));
+                locations.push(Location { name, stack, driver, node: node.id(), hostname: node_name(node) });
+            }
+        }
+        locations.extend(recorded.into_values());
+        locations.retain(|at| parameters.matches_stack(Some(at.stack)) && parameters.matches(at.name, ""));
+        let page = parameters.sorted_page(&locations, |&at| {
+            (is_by_node.then_some(NaturalOrder(at.hostname)), NaturalOrder(at.name), NaturalOrder(at.hostname), at.node)
+        });
         let silent_nodes = nodes.iter().filter(|node| self.lists.get(&node.id()).is_none_or(|list| list.is_incomplete)).count();
-        Ok(VolumePage { page: page.map(|(rank, volume)| describe_volume(view, nodes[rank], volume)), silent_nodes })
+        Ok(VolumePage { page: page.map(|location| describe_volume(view, location)), silent_nodes })
     }
 
     fn visible_on<'a>(&'a self, view: &'a View, node: NodeId) -> impl Iterator<Item = &'a NamedVolume> {
@@ -66,14 +88,38 @@ impl ClusterVolumes {
     }
 }
 
+fn recorded_locations(view: &View) -> BTreeMap<(NodeId, &str), Location<'_>> {
+    let mut locations = BTreeMap::new();
+    for volume in view.state.volumes().iter().filter(|volume| view.principal.rights.covers(Some(&volume.stack))) {
+        for (&node, copy) in &volume.copies {
+            let location = Location { name: &volume.name, stack: &volume.stack, driver: "local", node, hostname: &copy.hostname };
+            locations.insert((node, location.name), location);
+        }
+    }
+    locations
+}
+
 /// A service uses a volume while one of its tasks on that node mounts it. The container of an ended task still holds the volume.
-fn describe_volume(view: &View, node: &Node, volume: &NamedVolume) -> VolumeRow {
-    let NamedVolume { name, driver, stack } = volume.clone();
+fn describe_volume(view: &View, &Location { name, stack, driver, node: id, hostname }: &Location<'_>) -> VolumeRow {
     let state = &view.state;
-    let tasks = state.tasks_of_node(node.id()).filter(|task| state.spec(task.spec).is_some_and(|spec| mounts(task, spec, node, &name)));
-    let services = tasks.filter_map(|task| state.service(task.service_id?)).filter(|service| view.shows_service(service));
-    let used_by = Page::used_by(services.map(|service| service.current.spec.name.as_str()));
-    VolumeRow { name, stack, driver, node: Reference::node(node), used_by }
+    let node = state.node(id);
+    let record = state.volumes().named(name).and_then(|volume| Some((volume, volume.state_on(id)?)));
+    let is_kept = record.is_some_and(|(_, copy)| copy == CopyState::Kept);
+    let is_user = |task: &Task| !is_kept && state.spec(task.spec).zip(node).is_some_and(|(spec, node)| mounts(task, spec, node, name));
+    let services = state.tasks_of_node(id).filter(|task| is_user(task)).filter_map(|task| state.service(task.service_id?));
+    VolumeRow {
+        name: name.to_owned(),
+        stack: stack.to_owned(),
+        driver: driver.to_owned(),
+        node: Reference::new(Kind::Node, id.as_str(), hostname),
+        used_by: Page::used_by(services.filter(|service| view.shows_service(service)).map(|service| service.current.spec.name.as_str())),
+        state: record.map(|(volume, _)| match volume.move_id {
+            _ if is_kept => "kept copy",
+            _ if node.is_none_or(|node| node.api.status.state == NodeState::Down) => "unreachable",
+            Some(_) => "moving",
+            None => "current",
+        }),
+    }
 }
 
 fn mounts(task: &Task, spec: &SharedSpec, node: &Node, volume: &str) -> bool {

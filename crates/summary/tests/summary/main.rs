@@ -3,4 +3,5 @@
 
 mod pages;
 mod problems;
+mod workloads;
 mod world;

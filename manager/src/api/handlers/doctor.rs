@@ -10,10 +10,11 @@ use crate::{
 };
 use http::StatusCode;
 use std::collections::BTreeMap;
+use swarm_access::{Principal, View};
 use swarm_pki::RootBundle;
 use swarm_planner::{SLOW_START, is_slow_start};
 use swarm_protocol::DiagnoseRequest;
-use swarm_state::{Node, State, Task};
+use swarm_state::{Node, Service, State, Task};
 use swarm_template::human;
 use swarm_types::{Finding, NodeState, TaskState, Timestamp};
 
@@ -25,6 +26,8 @@ pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult
     let mut findings = check_quorum(&context.store.peers());
     findings.push(check_root(&require_cluster(state)?.api.tls_info.trust_root, now));
     findings.extend(check_tasks(state, now));
+    findings.extend(swarm_summary::problems::findings(&View { state: state.clone(), principal: Principal::local() }, now));
+    findings.extend(state.services().filter_map(|service| check_autoscaling(context, service)));
     findings.extend(crate::proxy::check_routes(state, now));
     findings.extend(super::users::check_credentials(state, now));
     let responses = context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
@@ -83,6 +86,13 @@ fn describe_silent_node(node: &Node, now: Timestamp) -> Finding {
             Finding::error("node", format!("the node has been {} for {since} ({})", status.state, status.message), advice)
         }
     }
+}
+
+fn check_autoscaling(context: &Context, service: &Service) -> Option<Finding> {
+    let status = context.autoscaling.status(service).filter(|status| status.obstacle.is_some())?;
+    let name = &service.current.spec.name;
+    let message = format!("service {name} cannot follow its load: {}", status.message);
+    Some(Finding::warning("autoscale", message, format!("See `swarm service inspect --pretty {name}`")))
 }
 
 /// Returns one finding per service and reason.

@@ -1,0 +1,67 @@
+import { fetchSummary } from "../api/connection.svelte";
+import { request, withParams, type Params } from "../api/http";
+import type { VolumeRow } from "../api/summaries";
+import type { VolumeMove } from "../api/workloads";
+import type { Action } from "./action.svelte";
+import { command } from "./edit";
+
+const volumePath = (name: string, step: string, params: Params = {}) =>
+  withParams(`/swarm/volumes/${encodeURIComponent(name)}${step}`, params);
+
+export async function moveVolume({ Name, Node }: VolumeRow): Promise<Action> {
+  const { Rows, Total } = await fetchSummary("nodes", { limit: 200 });
+  const targets = Rows.filter((node) => node.ID !== Node.ID && node.State === "ready" && node.Availability === "active");
+  const options = Total > Rows.length ? undefined : targets.map((node) => node.Name);
+  if (options?.length === 0) throw new Error("No other node is ready and active.");
+  return {
+    title: `Move ${Name}`,
+    verb: "Move",
+    fields: { to: { label: "To the node", options, value: options?.[0] } },
+    preview: ({ to }) => ({
+      changes: [{ name: Name, from: Node.Name, to }],
+      effect: `Its tasks run during the copy, and stop for the last changes. Their other volumes move too. ${Node.Name} keeps its copy.`,
+      command: command("volume move --from", Node.Name, Name, to),
+      apply: () => request("POST", volumePath(Name, "/move", { from: Node.ID, to })),
+    }),
+  };
+}
+
+export function cancelMove({ Volumes: [name], Source }: VolumeMove): Action {
+  return {
+    title: `Stop the move of ${name}`,
+    verb: "Stop the move",
+    preview: () => ({
+      effect: `The data and the tasks stay on ${Source}.`,
+      command: command("volume move --cancel", name),
+      apply: () => request("POST", volumePath(name, "/cancel-move")),
+    }),
+  };
+}
+
+export function forgetVolume({ Name, Node }: VolumeRow): Action {
+  return {
+    title: `Forget ${Name} on ${Node.Name}`,
+    verb: "Forget",
+    isDestructive: true,
+    preview: () => ({
+      effect: `Tasks no longer wait for ${Node.Name}. This deletes nothing on that host.`,
+      warning: "They start on an empty volume. To start them from a backup, scale them to 0 first and use `swarm volume import`.",
+      command: command("volume forget --node", Node.Name, Name),
+      apply: () => request("POST", volumePath(Name, "/forget", { node: Node.ID })),
+    }),
+  };
+}
+
+export function removeKeptCopy({ Name, Node }: VolumeRow): Action {
+  return {
+    title: `Remove the copy of ${Name} on ${Node.Name}`,
+    verb: "Remove",
+    isDestructive: true,
+    preview: () => ({
+      effect: "This deletes the data from before the move. The moved volume stays.",
+      warning: "A removed copy cannot come back.",
+      command: command("volume rm --node", Node.Name, Name),
+      apply: () => request("DELETE", volumePath(Name, "", { node: Node.ID })),
+    }),
+  };
+}
