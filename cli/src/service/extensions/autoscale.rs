@@ -1,6 +1,6 @@
 //! The flags of autoscaling, and its section of `inspect --pretty`.
 
-use super::merge_label;
+use super::label::merge_label;
 use crate::{cli::Cli, command_line::values, error::CliResult, render::list::ago};
 use swarm_types::{
     Labels, Service, Timestamp,

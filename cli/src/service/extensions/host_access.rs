@@ -1,6 +1,6 @@
 //! The flags of `docker run` for devices and privileges. On an update a flag replaces the stored value, and an empty one removes it.
 
-use super::merge_label;
+use super::label::merge_label;
 use crate::command_line::values;
 use crate::error::{CliError, CliResult};
 use crate::service::environment::open_error;

@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod host_access;
+pub(super) mod label;
 mod placement;
 pub(super) mod schedule;
 mod sidecar;
@@ -10,7 +11,7 @@ mod volumes;
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::render::canary::{describe_canary, read_canary};
-use swarm_types::{Labels, Service, ServiceSpec};
+use swarm_types::{Service, ServiceSpec};
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct ExtensionFlags {
@@ -52,13 +53,4 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     text.push_str(&volumes::describe(service, cli).await?);
     text.push_str(&autoscale::describe(service, cli).await?);
     Ok(text)
-}
-
-/// Stores the value of a flag. An empty value removes the label.
-pub(super) fn merge_label(labels: &mut Labels, name: &str, value: Option<&str>) {
-    match value {
-        Some("") => labels.remove(name),
-        Some(value) => labels.insert(name.to_owned(), value.to_owned()),
-        None => None,
-    };
 }

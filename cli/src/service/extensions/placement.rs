@@ -1,6 +1,6 @@
 //! The flags that place a service relative to others.
 
-use super::merge_label;
+use super::label::merge_label;
 use swarm_types::Labels;
 use swarm_types::placement::{Affinity, NEVER_WITH_LABEL, WITH_LABEL};
 

@@ -1,6 +1,6 @@
 //! The flags of a job on a schedule, and its part of `inspect --pretty`.
 
-use super::merge_label;
+use super::label::merge_label;
 use crate::cli::Cli;
 use crate::command_line::values::boolean;
 use crate::error::CliResult;

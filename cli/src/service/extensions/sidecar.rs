@@ -1,6 +1,6 @@
 //! The flags of a sidecar, and its part of `inspect --pretty`.
 
-use super::merge_label;
+use super::label::merge_label;
 use swarm_types::{
     Labels, Service,
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, VolumeAccess, primary_name},

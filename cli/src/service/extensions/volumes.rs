@@ -1,6 +1,6 @@
 //! The flag and the description of sticky volumes.
 
-use super::merge_label;
+use super::label::merge_label;
 use crate::cli::Cli;
 use crate::error::CliResult;
 use swarm_types::volumes::{STICKY_LABEL, VolumeUse, local_volume_sources, sticky_label};

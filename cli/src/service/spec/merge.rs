@@ -9,7 +9,7 @@ use super::merge_lists::{merge_pairs, remove_items, without_duplicates};
 use super::routes::merge_routes;
 use crate::error::CliResult;
 use crate::service::environment::{self, Lookup};
-use crate::service::extensions::merge_label;
+use crate::service::extensions::label::merge_label;
 use crate::service::flags::parse::pairs;
 use crate::service::flags::{ContainerFlags, generic_resource};
 use crate::service::flags::{PolicyValues, ResourceFlags, RestartFlags, ServiceFlags, UpdateFlags};
