@@ -1,6 +1,7 @@
 //! Defines the labels of autoscaling, its decisions and its status.
 
-use crate::{ServiceSpec, Timestamp, canary::parse_period, text_enum::text_enum};
+use super::period::parse_period;
+use crate::{ServiceSpec, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -10,12 +10,14 @@ pub mod sidecar;
 pub mod volumes;
 
 pub mod autoscale;
+pub mod canary;
+mod period;
 
 use crate::{
     Labels, ROUTE_LABEL, Release,
     access::{API_LABEL, ServiceAccount},
-    canary::{self, CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy},
 };
+use canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy};
 use host_access::HostOption;
 
 /// Names the signal that follows a new version of a secret or config. The tasks then keep running.
@@ -147,7 +149,7 @@ const LABELS: &[Label] = &[
         since: Release::FIRST,
         expected: "a duration of up to 24h, such as 2m",
         parse: |extensions, value| {
-            canary::parse_period(value).map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
+            period::parse_period(value).map(|period| extensions.canary.auto_after = (!period.is_zero()).then_some(period))
         },
     },
     Label {

@@ -10,8 +10,6 @@ pub const CANARY_SHARE_LABEL: &str = "swarm.canary.share";
 
 /// The planner starts or stops all canary tasks of a service in one pass.
 pub(crate) const COUNT_MAX: u64 = 100;
-/// A longer period would rarely pass without an election, which starts it again.
-const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CanaryPolicy {
@@ -28,11 +26,6 @@ impl CanaryPolicy {
     pub fn of(spec: &ServiceSpec) -> Self {
         Extensions::parse(&spec.labels).0.canary
     }
-}
-
-pub(crate) fn parse_period(text: &str) -> Option<Duration> {
-    let signed = if text == "0" { jiff::SignedDuration::ZERO } else { text.parse().ok()? };
-    Duration::try_from(signed).ok().filter(|period| *period <= PERIOD_MAX)
 }
 
 pub(crate) fn parse_share(text: &str) -> Option<u8> {
