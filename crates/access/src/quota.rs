@@ -58,7 +58,8 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
         }
         amounts.retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
         if let Some((old, new)) = old.as_ref().and_then(Object::as_service).zip(new.as_service()) {
-            amounts.extend(growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]));
+            let growth = growth_beside_old_tasks(state, policy, old, new).filter(|(resource, amount)| *amount > before[resource]);
+            raise_amounts(&mut amounts, growth.collect());
         }
         steps.push(amounts.iter().map(|(resource, amount)| (*resource, amount - before[resource])).collect());
         grown.insert(new.key(), amounts);
