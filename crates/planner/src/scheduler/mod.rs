@@ -22,7 +22,7 @@ use crate::{
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
     predicates::is_on_node,
-    sidecars::is_sidecar_service,
+    sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
     template::Template,
     volumes::mounts::slot_volumes,
@@ -225,7 +225,24 @@ fn assign(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, task: T
         task.generic_resources = generic.into();
         task.status = TaskStatus { state: TaskState::Assigned, timestamp: now, message: message.to_owned(), ..TaskStatus::default() };
     });
-    sidecars::place_sidecars(pass, service, key, task);
+    place_sidecars(pass, service, key, task);
+}
+
+/// Creates and assigns the sidecars of a task that has just got its node, before another task takes their resources.
+fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
+    for sidecar in sidecars_of(pass.state, service) {
+        let primary = pass.tasks(service, key).iter().find(|task| task.id == id).cloned();
+        let template = pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
+        let Some((primary, template)) = primary.zip(template) else { continue };
+        let mut task = Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
+        task.service_id = Some(sidecar.id);
+        task.status.state = TaskState::Pending;
+        // If both services change at once, these may be the only new tasks that the sidecar's update can judge.
+        task.by_update = pass.service(sidecar.id).is_some_and(|sidecar| sidecar.rollout.is_some());
+        attach(&mut task, &primary);
+        pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
+        place_tasks(pass, sidecar.id, template, vec![(SlotKey::Primary(id), Arc::new(task))], &mut Vec::new());
+    }
 }
 
 fn keep_pending(

@@ -1,19 +1,14 @@
-//! Adds the requirements of its sidecars to those of a task, and assigns them together.
+//! Adds the requirements of its sidecars to those of a task.
 
-use super::{
-    filters::{Filter, PlacementRequest},
-    place_tasks,
-};
+use super::filters::{Filter, PlacementRequest};
 use crate::{
     accounting::loads::{Loads, NodeLoad},
-    planning_pass::PlanningPass,
-    sidecars::{attach, sidecars_of},
-    slots::SlotKey,
+    sidecars::sidecars_of,
     template::{Template, Templates},
 };
 use std::sync::Arc;
 use swarm_state::{Node, State, Task};
-use swarm_types::{ServiceId, TaskId, TaskState};
+use swarm_types::ServiceId;
 
 #[derive(Debug, Clone)]
 pub(crate) struct SidecarTemplates<'a> {
@@ -51,20 +46,5 @@ impl<'a> SidecarTemplates<'a> {
             let task = Task { service_id: Some(request.service), spec: request.template.spec.id, generic_resources, ..primary.clone() };
             loads.replace(None, Some(&task), templates);
         }
-    }
-}
-
-/// Creates and assigns the sidecars of a task that has just got its node, before another task takes their resources.
-pub(super) fn place_sidecars(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
-    for sidecar in sidecars_of(pass.state, service) {
-        let primary = pass.tasks(service, key).iter().find(|task| task.id == id).cloned();
-        let template = pass.service(sidecar.id).and_then(|sidecar| pass.template(sidecar.current.template));
-        let Some((primary, template)) = primary.zip(template) else { continue };
-        let mut task = Task::new(TaskId::from_random(pass.ids.random()), template.spec.id, pass.now);
-        task.service_id = Some(sidecar.id);
-        task.status.state = TaskState::Pending;
-        attach(&mut task, &primary);
-        pass.create(sidecar.id, SlotKey::Primary(id), task.clone());
-        place_tasks(pass, sidecar.id, template, vec![(SlotKey::Primary(id), Arc::new(task))], &mut Vec::new());
     }
 }

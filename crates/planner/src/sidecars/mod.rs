@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Event, Object, Service, State, Task};
-use swarm_types::{ServiceId, TaskId, TaskState, sidecar::is_sidecar};
+use swarm_types::{ServiceId, TaskId, sidecar::is_sidecar};
 
 pub(crate) fn sidecars_of(state: &State, service: ServiceId) -> impl Iterator<Item = &Arc<Service>> {
     state.service(service).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec))
@@ -36,13 +36,13 @@ pub(crate) fn primary_task(pass: &PlanningPass<'_>, sidecar: &Service, id: TaskI
     pass.tasks(service.id, SlotKey::of(pass.state.task(id)?)).iter().find(|task| task.id == id).cloned()
 }
 
-/// Makes a new task the sidecar of `primary`. An update does not wait for the sidecar of a task that waits itself.
+/// Makes a new task the sidecar of `primary`. An update does not wait for the sidecar of a task in its restart delay.
 pub(crate) fn attach(task: &mut Task, primary: &Task) {
     task.primary = Some(Box::new(primary.id));
     task.slot = primary.slot;
     task.node_id = primary.node_id;
     task.desired_state = task.desired_state.min(primary.desired_state);
-    task.by_update &= primary.desired_state == TaskState::Running;
+    task.by_update &= primary.start_after.is_none();
 }
 
 /// Marks the primary or the sidecars of a changed task or service.

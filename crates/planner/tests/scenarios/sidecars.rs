@@ -147,3 +147,16 @@ fn a_canary_task_gets_a_sidecar_that_counts_as_no_replica() {
     assert_eq!(world.running("log"), 2);
     assert_paired(&world, "log");
 }
+
+#[test]
+fn a_bad_sidecar_is_rolled_back_if_its_primary_changes_too() {
+    let mut world = pairs(1);
+    world.update("log", |spec| spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Rollback));
+    world.image("log", "image:2");
+    world.image("web", "image:2");
+    world.settle();
+    world.report("log.1", TaskState::Failed);
+    world.settle_for(20);
+    assert_eq!(world.update_status("log"), "rollback_completed: rollback completed");
+    assert_paired(&world, "log");
+}

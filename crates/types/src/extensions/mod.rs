@@ -32,7 +32,6 @@ const RELOAD_SIGNALS: [&str; 9] = ["HUP", "USR1", "USR2", "INT", "QUIT", "ALRM",
 pub struct Extensions {
     /// The oldest release that may manage the service. An older release would keep the newer labels of a stack file and ignore them.
     pub min_release: Option<Release>,
-    pub sidecar: sidecar::SidecarSharing,
     pub affinity: placement::Affinity,
     /// The rights of the socket that each task gets.
     pub service_account: Option<ServiceAccount>,
@@ -78,9 +77,24 @@ const LABELS: &[Label] = &[
         expected: "viewer, operator or deployer, optionally followed by :cluster",
         parse: |extensions, value| ServiceAccount::parse(value).map(|account| extensions.service_account = Some(account)),
     },
-    sidecar::PRIMARY,
-    sidecar::VOLUMES,
-    sidecar::NAMESPACES,
+    Label {
+        name: sidecar::SIDECAR_LABEL,
+        since: Release::FIRST,
+        expected: "the name of a service",
+        parse: |_, value| crate::validate::check_service_name(value).ok(),
+    },
+    Label {
+        name: sidecar::SIDECAR_VOLUMES_LABEL,
+        since: Release::FIRST,
+        expected: "rw or ro",
+        parse: |_, value| sidecar::parse_volumes(value).map(drop),
+    },
+    Label {
+        name: sidecar::SIDECAR_NAMESPACES_LABEL,
+        since: Release::FIRST,
+        expected: "pid, ipc or pid,ipc",
+        parse: |_, value| sidecar::are_namespaces(value).then_some(()),
+    },
     Label {
         name: placement::WITH_LABEL,
         since: Release::FIRST,

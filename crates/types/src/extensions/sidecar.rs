@@ -1,7 +1,6 @@
 //! Parses the labels of a sidecar: a service that runs one task in the network namespace of each task of another service, its *primary*.
 
-use super::Label;
-use crate::{Labels, Release, access::stack_of, validate::check_service_name};
+use crate::{Labels, access::stack_of};
 
 /// Names the primary.
 pub const SIDECAR_LABEL: &str = "swarm.sidecar-of";
@@ -28,7 +27,8 @@ pub enum VolumeAccess {
 impl SidecarSharing {
     #[must_use]
     pub fn of(labels: &Labels) -> Self {
-        super::Extensions::parse(labels).0.sidecar
+        let joins = |name| labels.get(SIDECAR_NAMESPACES_LABEL).is_some_and(|value| are_namespaces(value) && value.contains(name));
+        Self { volumes: labels.get(SIDECAR_VOLUMES_LABEL).and_then(|value| parse_volumes(value)), pid: joins("pid"), ipc: joins("ipc") }
     }
 }
 
@@ -45,35 +45,14 @@ pub fn primary_name(labels: &Labels) -> Option<String> {
     Some(prefix.unwrap_or_default() + name)
 }
 
-pub(super) const PRIMARY: Label = Label {
-    name: SIDECAR_LABEL,
-    since: Release::FIRST,
-    expected: "the name of a service",
-    parse: |_, value| check_service_name(value).ok(),
-};
+pub(super) fn parse_volumes(value: &str) -> Option<VolumeAccess> {
+    match value {
+        "rw" => Some(VolumeAccess::ReadWrite),
+        "ro" => Some(VolumeAccess::ReadOnly),
+        _ => None,
+    }
+}
 
-pub(super) const VOLUMES: Label = Label {
-    name: SIDECAR_VOLUMES_LABEL,
-    since: Release::FIRST,
-    expected: "rw or ro",
-    parse: |extensions, value| {
-        extensions.sidecar.volumes = Some(match value {
-            "rw" => VolumeAccess::ReadWrite,
-            "ro" => VolumeAccess::ReadOnly,
-            _ => return None,
-        });
-        Some(())
-    },
-};
-
-pub(super) const NAMESPACES: Label = Label {
-    name: SIDECAR_NAMESPACES_LABEL,
-    since: Release::FIRST,
-    expected: "pid, ipc or pid,ipc",
-    parse: |extensions, value| {
-        value.split(',').all(|name| name == "pid" || name == "ipc").then(|| {
-            extensions.sidecar.pid = value.contains("pid");
-            extensions.sidecar.ipc = value.contains("ipc");
-        })
-    },
-};
+pub(super) fn are_namespaces(value: &str) -> bool {
+    value.split(',').all(|name| name == "pid" || name == "ipc")
+}
