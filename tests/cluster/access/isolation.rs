@@ -50,11 +50,12 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     let open = open.map(|(host, port)| format!("{host}:{port}"));
     let control = run(cluster, "jail_x_web", &format!("--network jail-edge -p mode=host,published={HOST_MODE_PORT},target=8080 {WEB_1}"))?;
     let old = run(cluster, "jail_old", &format!("--network name=jail-edge,alias=old,alias=jail_alias {WEB_1}"))?;
+    let sidecar = run(cluster, "jail_side", &format!("--sidecar-of old --env PORT=8081 {WEB_1}"))?;
     wait_for_paths(cluster, &old, &closed, true)?;
     wait_for_paths(cluster, &control, &["old:8080"], true)?;
     swarm_stdout(cluster, "user create jailer --role deployer --stack jail --token")?;
     let public = run(cluster, "jail_public", &format!("--network jail-edge --hostname a.example -p {MESH_PORT}:8080 {OWN_IMAGE}"))?;
-    for task in [&old, &public] {
+    for task in [&old, &sidecar, &public] {
         wait_for_paths(cluster, task, &open, true)?;
         wait_for_paths(cluster, task, &closed, false)?;
     }
@@ -76,7 +77,7 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     cluster.agent(WORKER).start_again()?;
     ensure!(without_agent?.is_empty(), "the rules ended with the agent");
     cluster.wait_ready(WORKER - 1, 1)?;
-    remove(cluster, &["jail_x_web", "jail_old", "jail_public", "jail_first", "jail_bridge"])?;
+    remove(cluster, &["jail_x_web", "jail_old", "jail_side", "jail_public", "jail_first", "jail_bridge"])?;
     [1, WORKER].iter().try_for_each(|number| cluster.host(*number).docker(&["rm", "--force", "jail-host"])?.ok().map(drop))
 }
 

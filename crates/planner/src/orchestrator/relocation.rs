@@ -1,4 +1,5 @@
-//! Moves running replicas to other nodes: those that a rebalance has marked, and those whose node breaks a rule about another service.
+//! Moves running replicas to other nodes: those that a rebalance has marked, and those whose node breaks a rule about another service
+//! or cannot hold a new sidecar.
 //!
 //! A relocation marks its two tasks as a drain does, so updates and drains count it against the parallelism. Unlike a drain, it keeps the
 //! old task if the new one fails or has no node.
@@ -15,6 +16,7 @@ use crate::{
     plan::Progress,
     predicates::{has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks, relocation_state},
     scheduler::filters::{FilterFailures, PlacementRequest},
+    sidecars::outgrown_slots,
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -102,7 +104,8 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
         return End(Cancelled, SERVICE_CHANGED.to_owned());
     }
     if new.node_id.is_none() {
-        let is_needed = old.node_id.is_some_and(|node| !conflicting_services(pass, node).is_empty());
+        let is_needed = old.node_id.is_some_and(|node| !conflicting_services(pass, node).is_empty())
+            || outgrown_slots(planning, &pass.service()).contains_key(&SlotKey::of(old));
         return if is_needed { Wait(None) } else { End(Cancelled, "the task may stay on its node".to_owned()) };
     }
     let service = pass.service();
@@ -125,7 +128,8 @@ pub(super) fn start_relocations(pass: &mut ServicePass<'_, '_>) -> Progress {
     if pass.is_global || pass.service().rollout.is_some() {
         return Progress::Complete;
     }
-    let misplaced = misplaced_slots(pass);
+    let mut misplaced = outgrown_slots(pass.planning, &pass.service());
+    misplaced.extend(misplaced_slots(pass));
     let slots: BTreeSet<SlotKey> = open_slots(pass).into_iter().chain(misplaced.keys().copied()).collect();
     if slots.is_empty() {
         return Progress::Complete;

@@ -10,11 +10,19 @@ pub(crate) mod specs;
 use crate::{
     dirty_set::{DirtySet, DirtySlots},
     planning_pass::PlanningPass,
+    predicates::{is_desired, is_on_node},
     slots::SlotKey,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use swarm_state::{Event, Object, Service, State, Task};
-use swarm_types::{ServiceId, TaskId, sidecar::is_sidecar};
+use swarm_types::{ServiceId, TaskId, Timestamp, sidecar::is_sidecar, volumes::has_local_data};
+
+/// Within this time a sidecar that fits in the place of its predecessor has begun to take it.
+const MOVE_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) fn sidecars_of(state: &State, service: ServiceId) -> impl Iterator<Item = &Arc<Service>> {
     state.service(service).into_iter().flat_map(|service| state.sidecars_of(&service.current.spec))
@@ -43,6 +51,25 @@ pub(crate) fn attach(task: &mut Task, primary: &Task) {
     task.node_id = primary.node_id;
     task.desired_state = task.desired_state.min(primary.desired_state);
     task.by_update &= primary.start_after.is_none();
+}
+
+/// Returns the slots whose task must leave its node because a sidecar does not fit there, each with the earliest time for that. A group
+/// with local data stays.
+pub(crate) fn outgrown_slots(pass: &PlanningPass<'_>, primary: &Service) -> BTreeMap<SlotKey, Timestamp> {
+    let sidecars = || pass.state.sidecars_of(&primary.current.spec);
+    let mut specs = sidecars().map(|sidecar| &sidecar.current).chain(primary.active_specs());
+    if sidecars().next().is_none() || specs.any(|stored| has_local_data(&stored.spec.task_template)) {
+        return BTreeMap::new();
+    }
+    let views = sidecars().filter_map(|sidecar| pass.views.get(&sidecar.id));
+    let waiting = views.flat_map(|view| view.unplaced().iter().map(|key| view.tasks(*key)));
+    let outgrown = |tasks: &[Arc<Task>]| {
+        let primary = pass.state.task(tasks.last()?.primary()?)?;
+        let frees_resources = tasks.iter().any(|task| is_on_node(task) && !is_desired(task));
+        let due = tasks.iter().map(|task| task.updated_at).max()?.after(MOVE_DELAY);
+        (!frees_resources).then_some((SlotKey::of(primary), due))
+    };
+    waiting.filter_map(outgrown).collect()
 }
 
 /// Marks the primary or the sidecars of a changed task or service.

@@ -4,6 +4,7 @@ use swarm_state::State;
 use swarm_types::{
     ReplicatedService, ServiceSpec,
     access::stack_of,
+    host_access::HostOption,
     is_default,
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, is_sidecar, primary_name},
 };
@@ -56,8 +57,8 @@ pub fn check_sidecar_spec(spec: &ServiceSpec) -> Result<(), SidecarError> {
     match () {
         () if is_job(spec) => Err(SidecarError::Job(spec.name.clone())),
         () if primary == spec.name => Err(SidecarError::Chain(primary)),
-        () if sharing.pid && spec.labels.contains_key("swarm.pid") => Err(SidecarError::OwnNamespace("pid")),
-        () if sharing.ipc && spec.labels.contains_key("swarm.ipc") => Err(SidecarError::OwnNamespace("ipc")),
+        () if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) => Err(SidecarError::OwnNamespace("pid")),
+        () if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) => Err(SidecarError::OwnNamespace("ipc")),
         () => find_primary_setting(spec).map_or(Ok(()), |setting| Err(SidecarError::PrimarySetting { setting, primary })),
     }
 }
@@ -101,7 +102,7 @@ pub fn check_sidecar_pairs(state: &State, spec: &ServiceSpec) -> Result<(), Side
 
 fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), SidecarError> {
     let name = primary.name.clone();
-    let is_shareable = primary.labels.get("swarm.ipc").is_some_and(|mode| mode == "shareable");
+    let is_shareable = primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
     match () {
         () if is_job(primary) => Err(SidecarError::Job(name)),
         () if is_sidecar(&primary.labels) => Err(SidecarError::Chain(name)),

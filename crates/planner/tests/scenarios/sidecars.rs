@@ -3,7 +3,10 @@
 use crate::world::{GIB, World, constrain, label, reserve_memory};
 use swarm_planner::{DrainOutcome, is_up_to_date, preview_drain, preview_placement, service_status};
 use swarm_state::Task;
-use swarm_types::{Availability, FailureAction, STACK_LABEL, ServiceSpec, TaskState, UpdateConfig, UpdateOrder, sidecar::SIDECAR_LABEL};
+use swarm_types::{
+    Availability, FailureAction, GenericResource, Mount, MountType, STACK_LABEL, ServiceSpec, TaskState, UpdateConfig, UpdateOrder,
+    sidecar::SIDECAR_LABEL,
+};
 
 pub(crate) fn sidecar_of(primary: &str, gibibytes: i64) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
@@ -159,4 +162,35 @@ fn a_bad_sidecar_is_rolled_back_if_its_primary_changes_too() {
     world.settle_for(20);
     assert_eq!(world.update_status("log"), "rollback_completed: rollback completed");
     assert_paired(&world, "log");
+}
+
+#[test]
+fn a_task_moves_for_a_later_sidecar_unless_it_has_local_data() {
+    let bind = Mount { kind: MountType::Bind, source: "/srv".into(), target: "/data".into(), ..Mount::default() };
+    for (mounts, host, spread, sidecars) in [(vec![], "n2", [0, 1], 1), (vec![bind], "n2", [1, 0], 0), (vec![], "n3", [1, 0], 0)] {
+        let world =
+            World::with_nodes(2).service_with("web", 1, |spec| spec.task_template.container_spec.get_or_insert_default().mounts = mounts);
+        let mut world = world.settled().service_with("log", 1, sidecar_of("web", 0));
+        world.update("log", constrain(&[&format!("node.hostname=={host}")]));
+        world.settle_for(20);
+        assert_eq!((world.spread("web"), world.running("web"), world.running("log")), (spread.into(), 1, sidecars));
+        world.remove("log");
+        world.settle();
+        assert_eq!(world.newest("web.1").status.state, TaskState::Running);
+    }
+}
+
+#[test]
+fn a_task_and_its_sidecar_get_different_devices() {
+    let mut world = World::with_nodes(2).service_with("web", 1, reserve_memory(GIB)).service_with("log", 1, sidecar_of("web", 0));
+    let gpus = ["a", "b"].map(|name| GenericResource::Named { kind: "gpu".into(), value: name.into() });
+    for (node, service, count) in [("n1", "web", 1), ("n2", "log", 2)] {
+        world.edit_node(node, |node| node.api.description.resources.generic_resources = gpus[..count].to_vec());
+        world.update(service, |spec| {
+            let reserved = spec.task_template.resources.get_or_insert_default().reservations.get_or_insert_default();
+            reserved.generic_resources.push(GenericResource::Discrete { kind: "gpu".into(), value: 1 });
+        });
+    }
+    assert!(sorted_step(&mut world).starts_with("create log.1 on n2, create web.1 on n2"));
+    assert_eq!(["web.1", "log.1"].map(|task| world.newest(task).generic_resources[0].clone()), gpus);
 }

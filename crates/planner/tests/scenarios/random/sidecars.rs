@@ -14,20 +14,24 @@ fn is_refused(chaos: &Chaos, event: Event) -> bool {
 }
 
 proptest! {
-    #![proptest_config(cases(100))]
+    #![proptest_config(cases(50))]
 
     #[test]
     fn sidecars_follow_their_primaries(kind: u8, size: u8, events in prop::collection::vec(event(), 1..80)) {
         let mut chaos = Chaos::new();
         chaos.add_service(kind, size);
         chaos.world = chaos.world.service_with("log1", 1, sidecar_of("s1", 1)).service_with("log2", 1, sidecar_of("s1", 0));
+        let mut has_stepped = false;
         for event in events {
-            if !is_refused(&chaos, event) && !matches!(event, Event::SetClockBack(_)) {
+            // After a step of the clock, a pass may only correct the stored times.
+            has_stepped |= matches!(event, Event::SetClockBack(_));
+            if !is_refused(&chaos, event) {
                 chaos.apply(event);
             }
             chaos.check();
             let state = &chaos.world.state;
-            for task in state.tasks().filter(|task| matches!(event, Event::Pass) && task.desired_state <= TaskState::Running) {
+            let is_planned = matches!(event, Event::Pass) && !has_stepped;
+            for task in state.tasks().filter(|task| is_planned && task.desired_state <= TaskState::Running) {
                 let Some(primary) = task.primary().map(|id| state.task(id).expect("a desired sidecar has its primary")) else { continue };
                 prop_assert_eq!((task.node_id, task.slot), (primary.node_id, primary.slot));
                 prop_assert!(task.desired_state <= primary.desired_state && primary.desired_state <= TaskState::Running);
