@@ -47,7 +47,7 @@ fn measure_reaction(rounds: u32) -> Result<Measurement> {
     cluster.swarm(1, &["update", "--proxy=on"])?.ok()?;
     cluster.swarm(1, &["network", "create", "--driver=overlay", "front"])?.ok()?;
     let spec = json!({
-        "Name": "web",
+        "Name": "bench",
         "Labels": {
             "swarm.autoscale": format!("min=2,max=10,requests={TARGET},down-after=3s"),
             "traefik.enable": "true",
@@ -94,7 +94,7 @@ fn measure_round(cluster: &Cluster, load: &AtomicU32, phase: Duration) -> Result
         ensure!(running >= ENOUGH_TASKS as usize, "{running} tasks run");
         Ok(Timestamp::from_system(SystemTime::now()))
     })?;
-    let status: AutoscaleStatus = serde_json::from_value(api(&Request::get("/swarm/services/web/autoscale"))?.json()?)?;
+    let status: AutoscaleStatus = serde_json::from_value(api(&Request::get("/swarm/services/bench/autoscale"))?.json()?)?;
     let decision = status.decisions.iter().find(|decision| decision.at > raised_at && decision.to >= ENOUGH_TASKS.into());
     Ok([raised_at, decision.map_or(running_at, |decision| decision.at)].map(|time| running_at.since(time)))
 }
