@@ -10,8 +10,8 @@ use std::{
 use swarm_state::{Service, State};
 use swarm_types::{NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, placement::Affinity, volumes::has_local_data};
 
-/// Bounds the search through `with` labels. The services of a longer cycle wait for each other.
-const REACHED_MAX: usize = 64;
+/// Bounds the search through `with` labels, and the rules that a cycle implies. The services of a longer cycle wait for each other.
+const REACHED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Affinities {

@@ -143,3 +143,21 @@ fn a_global_service_leaves_a_node_before_its_rival_starts_there() {
     world.settle();
     assert_eq!(world.running("scan"), 3);
 }
+
+#[test]
+fn rivals_vacate_the_node_of_a_sticky_volume() {
+    let mut world = World::with_nodes(3).service_with("db", 1, |spec| {
+        mount(MountType::Volume, "data")(spec);
+        constrain(&["node.hostname==n3"])(spec);
+    });
+    world.settle();
+    world.update("db", |spec| {
+        label(volumes::STICKY_LABEL, "true")(spec);
+        constrain(&[])(spec);
+    });
+    world.scale("db", 0);
+    world = world.settled().service_with("web", 3, never_with("db")).settled();
+    world.scale("db", 1);
+    world.settle_for(10);
+    assert_eq!(["db", "web"].map(|name| world.spread(name)), [[0, 0, 1], [2, 1, 0]], "{}", world.tasks("db"));
+}

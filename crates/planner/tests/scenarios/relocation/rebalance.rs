@@ -132,3 +132,17 @@ fn a_move_waits_for_the_port_that_another_move_frees() {
     world.settle_for(10);
     assert_eq!(["a", "b"].map(|name| world.spread(name)), [[0, 1, 0], [0, 0, 1]]);
 }
+
+#[test]
+fn a_sidecar_moves_with_its_primary_unless_it_has_local_data() {
+    let world = World::with_nodes(1).service("web", 2).service_with("log", 1, label(sidecar::SIDECAR_LABEL, "web")).service("db", 2);
+    let world = world.service_with("dump", 1, |spec| {
+        label(sidecar::SIDECAR_LABEL, "db")(spec);
+        mount(MountType::Volume, "dumps")(spec);
+    });
+    let mut world = grown(world, 2);
+    assert_eq!(start_rebalance(&mut world).skipped[0].reason, "its sidecar dump has the local volume dumps");
+    world.settle_for(5);
+    assert_eq!(["web", "log", "db"].map(|name| world.spread(name)), [[1, 1], [1, 1], [2, 0]]);
+    assert_eq!(start_rebalance(&mut world).moves, []);
+}
