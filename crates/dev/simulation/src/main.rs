@@ -36,7 +36,7 @@ use tracing_subscriber::{
     layer::SubscriberExt,
     util::SubscriberInitExt,
 };
-use world::World;
+use world::phases::run_world;
 
 /// A seed normally takes about a second of CPU time. Exceeding this limit indicates a livelock.
 const SEED_CPU_TIME_MAX: Duration = Duration::from_secs(120);
@@ -108,7 +108,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
         std::process::exit(1);
     });
     system::enter(seed);
-    let world = std::thread::Builder::new().stack_size(16 << 20).spawn(move || World::new(seed, bug, &path).run());
+    let world = std::thread::Builder::new().stack_size(16 << 20).spawn(move || run_world(seed, bug, &path));
     let result = world.expect("a thread starts").join().expect("a panic ends the process");
     drop(dir);
     match result {

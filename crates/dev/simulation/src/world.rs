@@ -6,6 +6,7 @@ mod deployments;
 mod devices;
 mod faults;
 mod networks;
+pub(crate) mod phases;
 mod rebalance;
 mod schedules;
 mod sidecars;
@@ -15,7 +16,7 @@ use crate::{
     agent::{self, PersistedState},
     bug::Bug,
     checks,
-    client::{self, Client, KEY_PREFIX, KEYS},
+    client::{Client, KEY_PREFIX, KEYS},
     disk::{Disk, GOOD_SYNC_MS},
     engine::{Addresses, Engine},
     intruder::{self, Intruder},
@@ -29,7 +30,6 @@ use crate::{
     topology::{NODES, addr, host_ip, node_id},
 };
 use std::{
-    collections::BTreeSet,
     path::Path,
     sync::{
         Arc, Mutex,
@@ -55,8 +55,6 @@ const FAULT_PHASE: Duration = Duration::from_secs(10);
 const HEAL_TIMEOUT: Duration = Duration::from_secs(240);
 /// Longer than the leader needs to mark a node as down.
 const CLOCK_SKEW_PHASE: Duration = Duration::from_secs(30);
-/// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any world.
-const CLOCK_SKEW_PERCENT: usize = 15;
 /// If all managers that a node knows were replaced while it was down, it tries the other nodes that it knows. If that fails for this long,
 /// the operator gives it the current managers.
 const REINTRODUCE_AFTER: Duration = Duration::from_secs(120);
@@ -65,12 +63,6 @@ const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
 /// In one of this many worlds the nodes have GPUs.
 const GPUS_EVERY: u64 = 167;
-/// One in this many worlds ends with the deployment of a stack.
-const DEPLOYMENT_EVERY: u64 = 11;
-/// One in this many worlds ends with a rebalance.
-const REBALANCE_EVERY: u64 = 101;
-/// One in this many worlds ends with a job on a schedule.
-const SCHEDULE_EVERY: u64 = 127;
 /// One in this many worlds runs the autoscaler.
 const AUTOSCALER_EVERY: u64 = 101;
 
@@ -103,28 +95,6 @@ pub(crate) struct Host {
     pub(crate) agent_restart_at: Option<Duration>,
 }
 
-/// The statistics of a passed seed.
-pub(crate) struct Report {
-    acknowledged: usize,
-    reads: usize,
-    crashes: usize,
-    role_changes: usize,
-    applied: u64,
-    elapsed: Duration,
-    trace: u64,
-}
-
-impl std::fmt::Display for Report {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { acknowledged, reads, crashes, role_changes, applied, elapsed, trace } = self;
-        write!(
-            f,
-            "{acknowledged} writes stored, {reads} reads, {crashes} crashes, {role_changes} changes of roles, {applied} entries in \
-             {elapsed:.1?}, trace {trace:016x}"
-        )
-    }
-}
-
 pub(crate) struct World {
     pub(crate) rng: Rng,
     pub(crate) net: Net,
@@ -136,15 +106,9 @@ pub(crate) struct World {
     intruder: Option<(Process, Intruder)>,
     /// Only every second world has cluster networks, because they slow the simulation down.
     has_networks: bool,
-    has_schedule: bool,
     has_gpus: bool,
-    has_deployment: bool,
-    /// Such a world has no clients and no other phase.
-    moves_volumes: bool,
-    has_rebalance: bool,
     /// The maximum sync time without injected faults.
     sync_ms_max: u64,
-    has_sidecars: bool,
     operator: Operator,
     pub(crate) now: Duration,
     pub(crate) crashes: usize,
@@ -176,36 +140,16 @@ impl World {
             clients: Process::default(),
             clients_stop: Arc::default(),
             intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
-            has_schedule: seed % SCHEDULE_EVERY == 41,
             has_gpus: seed % GPUS_EVERY == 100,
             has_networks: seed % 2 == 1,
-            has_rebalance: seed % REBALANCE_EVERY == 73,
-            has_deployment: seed % DEPLOYMENT_EVERY == 3,
-            moves_volumes: volumes::SEEDS.contains(&seed),
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
-            has_sidecars: seed % sidecars::EVERY == 67,
             crashes: 0,
             healed_at: None,
             is_fault_free: false,
             newest: State::default(),
             events: Vec::new(),
         }
-    }
-
-    /// Runs all phases. An error contains the violation and the preceding events.
-    pub(crate) fn run(mut self) -> Result<Report, String> {
-        let result = if self.moves_volumes {
-            volumes::check_moves(&mut self)
-        } else {
-            self.bootstrap().and_then(|()| self.inject_faults()).and_then(|()| self.heal())
-        };
-        result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", self.now, self.events.join("\n  ")))?;
-        let (acknowledged, reads) = self.oracle.counts();
-        let applied = self.newest.applied();
-        let trace = self.oracle.trace();
-        let role_changes = self.operator.role_changes.load(Ordering::Relaxed);
-        Ok(Report { acknowledged, reads, crashes: self.crashes, role_changes, applied, elapsed: self.now, trace })
     }
 
     fn boot_cluster(&mut self) -> Result<(), String> {
@@ -500,35 +444,7 @@ impl World {
         self.update_service()?;
         self.converge()?;
         self.record_event("a service update has completed".to_owned());
-        if self.has_sidecars {
-            sidecars::check_sidecars(self)?;
-        }
-        if self.has_deployment {
-            deployments::check_deployment(self)?;
-        } else if self.hosts[0].manager_setup.has_autoscaler {
-            autoscale::check_autoscaling(self)?;
-        } else if self.has_rebalance {
-            rebalance::check_rebalance(self)?;
-        } else if self.rng.percent(CLOCK_SKEW_PERCENT) {
-            self.check_clock_skew()?;
-        }
-        if self.has_gpus {
-            devices::check_devices(self)?;
-        }
-        // This phase is the last, because its job keeps running.
-        if self.has_schedule {
-            schedules::check_schedule(self)?;
-        }
-        let names: BTreeSet<String> = self.newest.configs().map(|c| c.spec.name.clone()).collect();
-        self.oracle.record_list(&self.oracle.known(), &names, "in the end");
-        for number in 0..KEYS {
-            let key = format!("{KEY_PREFIX}{number}");
-            let reading = self.oracle.begin(CLIENTS, &key);
-            let service = self.newest.service_named(&key);
-            self.oracle.finish_read(reading, service.and_then(|s| client::value_of(s)));
-        }
-        self.oracle.check_histories()?;
-        self.oracle.violation().map_or(Ok(()), Err)
+        Ok(())
     }
 
     fn update_service(&mut self) -> Result<(), String> {

@@ -1,0 +1,91 @@
+//! Chooses the phases of a world by its seed, and runs them.
+
+use super::{CLIENTS, World, autoscale, deployments, devices, rebalance, schedules, sidecars, volumes};
+use crate::{
+    bug::Bug,
+    client::{self, KEY_PREFIX, KEYS},
+};
+use std::{collections::BTreeSet, path::Path, sync::atomic::Ordering, time::Duration};
+
+/// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any world.
+const CLOCK_SKEW_PERCENT: usize = 15;
+/// One in this many worlds ends with the deployment of a stack.
+const DEPLOYMENT_EVERY: u64 = 11;
+/// One in this many worlds ends with a rebalance.
+const REBALANCE_EVERY: u64 = 101;
+/// One in this many worlds ends with a job on a schedule.
+const SCHEDULE_EVERY: u64 = 127;
+
+/// The statistics of a passed seed.
+pub(crate) struct Report {
+    acknowledged: usize,
+    reads: usize,
+    crashes: usize,
+    role_changes: usize,
+    applied: u64,
+    elapsed: Duration,
+    trace: u64,
+}
+
+impl std::fmt::Display for Report {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { acknowledged, reads, crashes, role_changes, applied, elapsed, trace } = self;
+        write!(
+            f,
+            "{acknowledged} writes stored, {reads} reads, {crashes} crashes, {role_changes} changes of roles, {applied} entries in \
+             {elapsed:.1?}, trace {trace:016x}"
+        )
+    }
+}
+
+/// An error contains the violation and the preceding events.
+pub(crate) fn run_world(seed: u64, bug: Option<Bug>, dir: &Path) -> Result<Report, String> {
+    let mut world = World::new(seed, bug, dir);
+    // A world that moves volumes has no clients and no other phase.
+    let result = if volumes::SEEDS.contains(&seed) { volumes::check_moves(&mut world) } else { run_phases(&mut world, seed) };
+    result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", world.now, world.events.join("\n  ")))?;
+    let (acknowledged, reads) = world.oracle.counts();
+    let applied = world.newest.applied();
+    let trace = world.oracle.trace();
+    let role_changes = world.operator.role_changes.load(Ordering::Relaxed);
+    Ok(Report { acknowledged, reads, crashes: world.crashes, role_changes, applied, elapsed: world.now, trace })
+}
+
+fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
+    world.bootstrap()?;
+    world.inject_faults()?;
+    world.heal()?;
+    if seed % sidecars::EVERY == 67 {
+        sidecars::check_sidecars(world)?;
+    }
+    if seed % DEPLOYMENT_EVERY == 3 {
+        deployments::check_deployment(world)?;
+    } else if world.hosts[0].manager_setup.has_autoscaler {
+        autoscale::check_autoscaling(world)?;
+    } else if seed % REBALANCE_EVERY == 73 {
+        rebalance::check_rebalance(world)?;
+    } else if world.rng.percent(CLOCK_SKEW_PERCENT) {
+        world.check_clock_skew()?;
+    }
+    if world.has_gpus {
+        devices::check_devices(world)?;
+    }
+    // This phase is the last, because its job keeps running.
+    if seed % SCHEDULE_EVERY == 41 {
+        schedules::check_schedule(world)?;
+    }
+    check_histories(world)
+}
+
+fn check_histories(world: &World) -> Result<(), String> {
+    let names: BTreeSet<String> = world.newest.configs().map(|c| c.spec.name.clone()).collect();
+    world.oracle.record_list(&world.oracle.known(), &names, "in the end");
+    for number in 0..KEYS {
+        let key = format!("{KEY_PREFIX}{number}");
+        let reading = world.oracle.begin(CLIENTS, &key);
+        let service = world.newest.service_named(&key);
+        world.oracle.finish_read(reading, service.and_then(|s| client::value_of(s)));
+    }
+    world.oracle.check_histories()?;
+    world.oracle.violation().map_or(Ok(()), Err)
+}
