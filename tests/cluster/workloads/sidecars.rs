@@ -38,7 +38,8 @@ secrets: {{key: {{file: ./key}}}}"
     stack.write("key", "secret")?;
     stack.docker("stack deploy --resolve-image never -c stack.yml pair")?.ok()?;
     let first = wait_for_pair(cluster)?;
-    let script = "test -e /started && ! touch /logs/x && ! test -e /run/secrets/key -o -e /var/run/docker.sock && cat /logs/web";
+    let script =
+        "test -e /started && ! touch /logs/x 2>/dev/null && ! test -e /run/secrets/key -o -e /var/run/docker.sock && cat /logs/web";
     cluster.until("only the volume of the primary", LONG_TIMEOUT, || expect_stdout(first.run(cluster, &["sh", "-c", script])?, "first"))?;
     expect_exit(&stack.swarm("stack plan --resolve-image never -c stack.yml pair")?, 0, &[])?;
 
