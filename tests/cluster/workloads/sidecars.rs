@@ -48,13 +48,13 @@ secrets: {{key: {{file: ./key}}}}"
     cluster
         .until("the last line of the primary", LONG_TIMEOUT, || expect_exit(&stack.docker("service logs pair_log")?, 0, &["last words"]))?;
 
-    // The engine leaves the sidecar in the old namespace, and the agent sees no event.
+    // The engine leaves the sidecar in the dead namespace, and the agent sees no event.
     let second = wait_for_pair(cluster)?;
     let (host, primary) = cluster.containers("pair_web")?.pop().context("the primary has no container")?;
     cluster.agent(host).stop()?;
-    let restarted = cluster.host(host).docker(&["restart", &primary]);
+    let killed = cluster.host(host).docker(&["kill", &primary]);
     cluster.agent(host).start_again()?;
-    restarted?.ok()?;
+    killed?.ok()?;
     cluster.wait_ready(3, 0)?;
     wait_for_replacement(cluster, "pair_log", &second)?;
     wait_for_pair(cluster)?;
