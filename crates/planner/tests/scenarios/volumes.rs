@@ -338,3 +338,63 @@ fn the_volume_of_a_sidecar_binds_its_primary_and_moves_it() {
     advance_to(&mut world, MovePhase::Completed);
     assert_eq!(["web.1", "cache.1"].map(|slot| location(&mut world, slot)), ["n1"; 2]);
 }
+
+fn apply_operation(world: &mut World, operation: u8, node: &str) {
+    match operation {
+        // A refusal changes nothing.
+        0..=2 => drop(start(world, "data", node)),
+        3 => world.commit(Actor::Operator, cancel_move(&world.state, "data", world.now).map(|(_, changes)| changes).unwrap_or_default()),
+        4 => world.down(node),
+        5 => world.drain(node),
+        6..=8 => {
+            world.activate(node);
+            world.node_state(node, NodeState::Ready);
+        }
+        9 => world.image("db", node),
+        10 => world.image("app", node),
+        11 => world.scale("app", world.state.applied() % 3),
+        12 => {
+            let task = world.state.tasks_of_node(world.node_id(node)).find(|task| is_on_node(task)).cloned();
+            task.into_iter().for_each(|task| world.report_task(&task, TaskState::Failed));
+        }
+        13 => world.elect_leader_after(5),
+        14..=18 => {
+            let results = world.state.volumes().active_moves().flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
+            world.commit(Actor::Planner, results.collect());
+        }
+        19..=24 => drop(world.run_agents()),
+        _ => drop(world.step()),
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config {
+        cases: std::env::var("PROPTEST_CASES").map_or(100, |cases| cases.parse().unwrap()),
+        failure_persistence: None,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..Default::default()
+    })]
+
+    #[test]
+    fn tasks_run_only_on_the_current_copy(operations in proptest::collection::vec((0_u8..36, 0_usize..3), 0..150)) {
+        const NODES: [&str; 3] = ["n1", "n2", "n3"];
+        let policy = UpdateConfig { parallelism: 1, order: Some(UpdateOrder::StartFirst), ..UpdateConfig::default() };
+        let mut world = database().service_with("app", 2, both(mount("data"), |spec| spec.update_config = Some(policy))).settled();
+        for (operation, node) in operations {
+            apply_operation(&mut world, operation, NODES[node]);
+            let copies: Vec<_> = world.state.volumes().named("data").unwrap().current_copies().map(|(node, _)| Some(node)).collect();
+            let is_finishing = world.state.volumes().moves().any(|moving| moving.phase == MovePhase::Finishing);
+            for task in world.state.tasks().filter(|task| task.status.state == TaskState::Running) {
+                assert!(copies == [task.node_id] && !is_finishing, "{}{}", world.tasks("db"), world.tasks("app"));
+            }
+        }
+        NODES.into_iter().for_each(|node| apply_operation(&mut world, 6, node));
+        world.scale("app", 2);
+        for _ in 0..10 {
+            apply_operation(&mut world, 14, "");
+            world.advance(20);
+            world.settle();
+        }
+        assert_eq!([world.running("db"), world.running("app")], [1, 2], "{}{}", world.tasks("db"), world.tasks("app"));
+    }
+}
