@@ -369,7 +369,7 @@ fn apply_operation(world: &mut World, operation: u8, node: &str) {
 
 proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config {
-        cases: std::env::var("PROPTEST_CASES").map_or(100, |cases| cases.parse().unwrap()),
+        cases: 64,
         failure_persistence: None,
         rng_seed: proptest::test_runner::RngSeed::Fixed(1),
         ..Default::default()

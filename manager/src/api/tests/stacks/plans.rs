@@ -47,7 +47,8 @@ pub(super) async fn settle(world: &World) {
                 Change::update(Object::Task(task))
             })
         };
-        let changes = state.tasks().filter_map(report).collect();
+        let volumes = swarm_planner::record_search(&state, &swarm_planner::volumes_to_search(&state), &Default::default(), now);
+        let changes = state.tasks().filter_map(report).chain(volumes).collect();
         world.store.propose(Batch { by: Actor::Agent, guards: Vec::new(), changes }).await.unwrap();
         advance_stack(&world.context, "shop", LeaderTime { now, leader_since }).await.unwrap();
         if world.store.state().stacks().named("shop").is_none_or(|stack| stack.deployment.outcome == Outcome::Succeeded) {
