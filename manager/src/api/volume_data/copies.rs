@@ -6,7 +6,7 @@ use crate::{
         ApiError, Context, audit,
         commit::{WritePlan, commit, linearizable_state},
         request::ApiRequest,
-        resolve, serve,
+        resolve,
         status::{ApiResult, empty},
     },
     node_streams::volumes::{VolumeStream, list_volumes},
@@ -15,6 +15,7 @@ use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_planner::volume_users;
+use swarm_protocol::Subject;
 use swarm_state::{Change, CopyState, Node, Object, State, Volume, VolumeCopy};
 use swarm_types::access::AuditRecord;
 use swarm_volumes::{Request, VolumeError, check_name};
@@ -40,8 +41,7 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
             return Err(ApiError::NoSuchVolume(format!("{name} {detail}")));
         }
     }
-    let record = audit::new_record(&view.state, request.subject, &request.caller, "volume.delete-files");
-    serve::record(context, AuditRecord { object: name.clone(), detail: detail.clone(), ..record }).await?;
+    commit(context, request, |view| Ok(plan_audit_record(&view.state, request, &detail))).await?;
     VolumeStream::open(streams(context)?, node.id(), Request::Remove { volume: name.clone() }).await?.reader.wait_for_success().await?;
     let plan = |view: &View| {
         require_unused(&view.state)?;
@@ -52,6 +52,14 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
         Ok(WritePlan { detail: detail.clone(), ..WritePlan::new(Vec::from_iter(change), empty(StatusCode::NO_CONTENT)) })
     };
     commit(context, request, plan).await
+}
+
+/// A volume without a record has no other write that the audit log could show.
+fn plan_audit_record(state: &State, request: &ApiRequest, detail: &str) -> WritePlan<()> {
+    let is_on = state.cluster().is_some_and(|cluster| audit::is_on(cluster, request.subject == Subject::Local));
+    let record = audit::new_record(state, request.subject, &request.caller, "volume.delete-files");
+    let record = AuditRecord { object: request.target.clone(), detail: detail.to_owned(), ..record };
+    WritePlan::new(Vec::from_iter(is_on.then(|| audit::to_change(record))), ())
 }
 
 /// The manager that relays an import calls it.
