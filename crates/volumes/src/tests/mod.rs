@@ -3,17 +3,13 @@
 mod archives;
 mod moves;
 
-use crate::{
-    error::Result,
-    messages::Channel as _,
-    tree::{Entry, short_hex, walk},
-    *,
-};
+use crate::{error::Result, messages::Channel as _, tree::walk, *};
+use rustix::io::Errno;
 use std::{
     collections::BTreeMap,
     fs,
     os::unix::{fs::MetadataExt as _, net::UnixStream},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Command,
     sync::{Arc, Mutex},
     thread,
@@ -21,6 +17,12 @@ use std::{
 };
 
 const NAME: &str = "data";
+/// The ACL has a mask, so a new file in the directory would inherit it.
+const XATTRS: [(&str, &str, &[u8]); 3] = [
+    ("numbers", "user.a=b", b"1\n\0"),
+    ("dir/a", "security.capability", b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+    ("dir", "system.posix_acl_default", b"\x02\0\0\0\x01\0\x07\0\0\0\0\0\x04\0\x05\0\0\0\0\0\x10\0\x05\0\0\0\0\0\x20\0\0\0\0\0\0\0"),
+];
 
 struct FakeEngine {
     root: tempfile::TempDir,
@@ -88,8 +90,10 @@ impl Node {
             if chown -h 999:70 . dir/a dangling; then mknod null c 1 3 || true; fi
             chmod 4750 dir/a; chmod 1777 dir; chmod 700 .; touch -d @-1.25 empty; touch -h -d @1000.5 dangling dir ."#,
         );
-        let set = rustix::fs::setxattr(node.data().join("numbers"), "user.a=b", b"1\n\0", rustix::fs::XattrFlags::empty());
-        assert!(matches!(set, Ok(()) | Err(rustix::io::Errno::NOTSUP)));
+        for (file, name, value) in XATTRS {
+            let set = rustix::fs::setxattr(node.data().join(file), name, value, rustix::fs::XattrFlags::empty());
+            assert!(matches!(set, Ok(()) | Err(Errno::NOTSUP | Errno::PERM)), "{name}: {set:?}");
+        }
         node
     }
 
@@ -124,27 +128,18 @@ impl Node {
         })
     }
 
+    /// Shares no code with the copy.
     fn files(&self) -> Vec<String> {
-        describe_files(&self.data())
-    }
-}
-
-fn describe_files(root: &Path) -> Vec<String> {
-    let mut lines = Vec::new();
-    let described = walk(root, &mut |path, inode| {
-        let mut entry = Entry::read(path, inode)?;
-        entry.attributes.accessed = (0, 0);
-        let mut contents = Vec::new();
-        if inode.metadata.is_file() {
-            std::io::copy(&mut inode.open()?, &mut contents)?;
+        let list = self.shell("find . -exec stat -c '%N %f %u %g %h %t %T %y' {} +; find . -type f -exec cksum {} +");
+        let mut lines: Vec<_> = list.split(|byte| *byte == b'\n').map(|line| line.escape_ascii().to_string()).collect();
+        lines.sort();
+        for (file, name, _) in XATTRS.into_iter().chain([("dir/empty", "system.posix_acl_default", &[][..])]) {
+            let mut value = [0_u8; 64];
+            let length = rustix::fs::getxattr(self.data().join(file), name, &mut value[..]);
+            lines.push(format!("{file} {name} {:?}", length.map(|length| &value[..length])));
         }
-        let links = inode.metadata.nlink();
-        lines.push(format!("{} {:?} {:?} {links} {}", path.escape_ascii(), entry.kind, entry.attributes, short_hex(&contents)));
-        Ok(())
-    });
-    described.unwrap();
-    lines.sort();
-    lines
+        lines
+    }
 }
 
 #[track_caller]

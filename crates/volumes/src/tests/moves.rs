@@ -86,6 +86,24 @@ fn a_store_to_a_dirty_mapped_page_is_copied() {
 }
 
 #[test]
+fn a_file_with_a_reliable_stamp_is_not_read_again() {
+    let source = Node::with_files("echo 1 >a");
+    let target = Node::new();
+    let mut stamps = Vec::new();
+    for pass in [warm_pass(), final_pass(1)] {
+        let relayed = relay(&source, &target, pass, |message| {
+            if let CopyMessage::EndOfFile { is_stamp_reliable } = message {
+                stamps.push(*is_stamp_reliable);
+            }
+            true
+        });
+        relayed.unwrap();
+    }
+    // The result depends on the file system of the temporary directory.
+    assert!(stamps == [true] || stamps == [false, false], "{stamps:?}");
+}
+
+#[test]
 fn the_stamp_of_a_recently_changed_file_does_not_count() {
     let now = SystemTime::now();
     let source = Node { now, ..Node::with_files("echo 1 >a") };

@@ -123,7 +123,7 @@ fn read_xattrs(path: &Path) -> Result<BTreeMap<ByteBuf, ByteBuf>> {
 }
 
 fn xattr_names(path: &Path) -> Result<Vec<Vec<u8>>> {
-    if matches!(rustix::fs::listxattr(path, &mut [0_u8; 0][..]), Ok(0) | Err(Errno::NOTSUP)) {
+    if matches!(rustix::fs::listxattr_query(path), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(Vec::new());
     }
     let mut names = vec![0_u8; XATTR_BYTES_MAX];
