@@ -61,9 +61,9 @@ pub(super) fn flags_reach_both_engines(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn a_gpu_has_one_task(cluster: &Cluster) -> Result<()> {
-    let inspect_node = format!("node inspect --pretty {}", cluster.host(2).name());
+    let inspect_node = format!("node inspect --pretty {}", cluster.host(2).hostname());
     wait_for_text(cluster, &inspect_node, " example.com/gpu=GPU-f00d, example.com/gpu=0:\tfree")?;
-    let node = cluster.docker(1, &["node", "inspect", cluster.host(2).name()])?.ok()?;
+    let node = cluster.docker(1, &["node", "inspect", cluster.host(2).hostname()])?.ok()?;
     ensure!(!node.contains("example.com"), "Docker's JSON shows the devices: {node}");
     create(cluster, &format!("--name train --device example.com/gpu=all --update-order start-first {SLEEP}"))?;
     let first = wait_for_container(cluster, "train")?;

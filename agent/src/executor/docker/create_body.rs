@@ -1,5 +1,6 @@
 //! Translates a [`ContainerConfig`] into the body of `POST /containers/create`. Performs no I/O.
 
+mod host_access;
 pub(super) mod sidecar;
 
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
@@ -34,7 +35,7 @@ pub(super) struct NetworkSetup {
 /// Rejects options that an engine with this API version would silently ignore.
 pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) -> Result<ContainerCreateBody, ExecutorError> {
     let spec = &config.spec;
-    Ok(ContainerCreateBody {
+    let mut body = ContainerCreateBody {
         hostname: text(&spec.hostname),
         user: text(&spec.user),
         exposed_ports: list(config.host_ports.iter().chain(&config.mesh_ports).map(port_name).collect()),
@@ -52,7 +53,9 @@ pub(super) fn create_body(config: &ContainerConfig, setup: &NetworkSetup, api: A
         host_config: Some(host_config(config, setup, api)?),
         networking_config: networking(config, &setup.names, api),
         ..ContainerCreateBody::default()
-    })
+    };
+    host_access::add_host_settings(&mut body, &config.host_settings);
+    Ok(body)
 }
 
 /// Older engines accept only one network here. The executor connects the others before the start.

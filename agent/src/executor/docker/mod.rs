@@ -13,7 +13,6 @@ mod describe;
 mod driver_check;
 mod existing_volumes;
 mod files;
-mod host_access;
 mod image;
 mod logs;
 mod networks;
@@ -214,7 +213,6 @@ impl DockerExecutor {
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
-        host_access::add_host_settings(&mut body, &config.host_settings);
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         if let Some(primary) = &config.primary {
             let inspected = self.client.inspect_container(&engine, &primary.name).await?;

@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(used.claim(&total, &by_name), Some(vec![named("GPU", "a"), named("GPU", "b")]));
         assert_eq!(used.claim(&total, &GenericRequest::of(&[named("GPU", "d")])), None);
         let first = used.claim(&total, &requested).expect("there is enough");
-        assert_eq!(first, [count("SSD", 2), named("GPU", "a"), named("GPU", "b")]);
+        assert_eq!(first, [named("GPU", "a"), named("GPU", "b"), count("SSD", 2)]);
         used.account(&first, 1);
         assert_eq!(used.claim(&total, &by_name), None);
         assert_eq!(used.claim(&total, &requested), None);

@@ -39,15 +39,16 @@ pub(super) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Optio
     if is_on == state.has_host_access() {
         return Ok(None);
     }
-    let describe = |service: &Service| {
-        let (option, _) = active_labels(state, service).flat_map(HostOption::in_labels).next()?;
-        Some(format!("{} ({})", service.current.spec.name, option.label()))
-    };
-    let mut services: Vec<_> = state.services().filter_map(|service| describe(service)).collect();
+    let stored = state.services().flat_map(|service| active_labels(state, service).map(|labels| (&service.current.spec.name, labels)));
+    let running = state.stacks().iter().map(|stack| &stack.deployment).filter(|deployment| !deployment.outcome.is_final());
+    let revisions = running.flat_map(|deployment| deployment.fallback.into_iter().chain([deployment.target]));
+    let deployed = revisions.filter_map(|id| state.stacks().revision(id)).flat_map(|revision| &revision.services);
+    let all = stored.chain(deployed.map(|service| (&service.spec.name, &service.spec.labels)));
+    let users = all.filter_map(|(name, labels)| Some(format!("{name} ({})", HostOption::in_labels(labels).next()?.0.label())));
+    let mut services = Vec::from_iter(BTreeSet::from_iter(users));
     if services.is_empty() {
         return Ok(Some(Guard::Unchanged(Table::Services, state.changed(Table::Services))));
     }
-    services.sort();
     let more = services.split_off(services.len().min(NAMES_MAX)).len();
     services.extend((more > 0).then(|| format!("and {more} more")));
     Err(ApiError::HostAccessInUse { setting: if is_on { "on" } else { "off" }, services: services.join(", ") })
@@ -71,4 +72,18 @@ pub(in crate::api) fn describe_new_access(old: Option<&ServiceSpec>, new: &Servi
     let risk = if added.iter().any(|(option, _)| settings.equals_root(*option)) { ", which can equal root on their nodes" } else { "" };
     let options: Vec<_> = added.iter().map(|(option, value)| format!("{option}={value}")).collect();
     (!options.is_empty()).then(|| format!("the tasks get host access{risk}: {}", options.join("; ")))
+}
+
+/// Names the access that the failure of a stack's deployment would give back to its services.
+pub(in crate::api) fn describe_fallback_access(state: &State, stack: &str) -> Vec<String> {
+    let stacks = state.stacks();
+    let Some(deployment) = stacks.named(stack).map(|stack| &stack.deployment).filter(|_| state.has_host_access()) else {
+        return Vec::new();
+    };
+    let services = deployment.fallback.and_then(|id| stacks.revision(id)).into_iter().flat_map(|revision| &revision.services);
+    let describe = |spec: &ServiceSpec| {
+        let access = describe_new_access(state.service_named(&spec.name).map(|service| &*service.current.spec), spec)?;
+        Some(format!("service {}: if the deployment fails, {access}", spec.name))
+    };
+    services.filter_map(|service| describe(&service.spec)).collect()
 }

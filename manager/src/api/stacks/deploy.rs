@@ -6,7 +6,9 @@ use super::{
     staging::Staging,
 };
 use crate::api::{
-    ApiError, Context, audit,
+    ApiError, Context,
+    admission::host_access::describe_fallback_access,
+    audit,
     commit::{WritePlan, commit, linearizable_state},
     request::ApiRequest,
     stack_policy,
@@ -125,11 +127,12 @@ fn authored_by(view: &View, request: &ApiRequest) -> DeploymentOptions {
 }
 
 impl AdmittedDeployment {
-    fn start(self, mut staging: Staging<'_>, name: &str) -> ApiResult<WritePlan<DeployStarted>> {
+    fn start(mut self, mut staging: Staging<'_>, name: &str) -> ApiResult<WritePlan<DeployStarted>> {
         let now = crate::now();
         let restores = self.options.restores.map(|number| format!(", to revision {number}")).unwrap_or_default();
         let (number, changes) = start_deployment(staging.state(), name, self.revision, self.options, now, &mut rand::random::<[u8; 16]>);
         staging.add(Vec::new(), changes)?;
+        self.plan.warnings.extend(describe_fallback_access(staging.state(), name));
         advance_deployment(&mut staging, name, LeaderTime { now, leader_since: now })?;
         let revision = staging.state().stacks().named(name).and_then(|stack| stack.revisions.last()).map_or(0, |entry| entry.api.number);
         let started = DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };

@@ -27,7 +27,7 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
     host.shm_size = *shm_bytes;
     host.runtime.clone_from(runtime);
     for (mode, value) in [(&mut host.pid_mode, pid), (&mut host.ipc_mode, ipc), (&mut host.userns_mode, userns)] {
-        *mode = mode.take().or(value.map(str::to_owned));
+        *mode = value.map(str::to_owned);
     }
     for option in security_options {
         if option == UNCONFINED_PATHS {
