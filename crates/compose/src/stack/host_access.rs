@@ -5,7 +5,7 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::Node;
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::host_access::{HostOption, format_shm_size, seccomp_file};
+use swarm_types::host_access::{CUSTOM_SECCOMP, HostOption, format_shm_size, seccomp_file};
 use swarm_types::{SeccompOpts, ServiceSpec};
 
 const RESERVED_DEVICES: &str = "deploy.resources.reservations.devices";
@@ -68,13 +68,15 @@ pub(super) fn apply_keys(context: &StackContext<'_>, service: &Node<'_>, spec: &
     let mut labels: BTreeMap<HostOption, Vec<String>> = BTreeMap::new();
     for key in find_keys(service).into_iter().filter(|key| context.project.host_options.contains(&key.option)) {
         let HostKey { option, node, .. } = &key;
-        for value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
+        for mut value in read_values(&key)?.into_iter().filter(|value| !value.is_empty()) {
             if let Some(file) = seccomp_file(&value).filter(|_| *option == HostOption::SecurityOpt) {
                 let path = context.project.path(file);
                 let profile = (context.load_options.read)(&path).map_err(|reason| ComposeError::Unreadable { path, reason })?;
                 let seccomp = SeccompOpts::custom(&profile).ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
                 spec.task_template.container_spec.get_or_insert_default().privileges.get_or_insert_default().seccomp = Some(seccomp);
-            } else if !option.accepts(&value) {
+                CUSTOM_SECCOMP.clone_into(&mut value);
+            }
+            if !option.accepts(&value) {
                 return Err(node.invalid(format!("must be {}", option.expected())));
             } else if spec.labels.contains_key(option.label()) {
                 return Err(node.invalid(format!("conflicts with the label {}", option.label())));

@@ -7,6 +7,8 @@ use crate::{Labels, NodeDevice, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The security option that stands for the profile in the spec, so that a profile needs host access and causes a warning too.
+pub const CUSTOM_SECCOMP: &str = "seccomp=custom";
 /// A longer value is malformed. Warnings and plans repeat the value.
 const VALUE_BYTES_MAX: usize = 4096;
 const SIZE_UNITS: [(char, i64); 3] = [('g', 1 << 30), ('m', 1 << 20), ('k', 1 << 10)];
@@ -169,7 +171,7 @@ impl HostSettings {
 /// Returns the file that a security option names. Its contents belong into the spec's own field for a seccomp profile.
 #[must_use]
 pub fn seccomp_file(option: &str) -> Option<&str> {
-    option.strip_prefix("seccomp")?.strip_prefix(['=', ':']).filter(|value| !["unconfined", "builtin"].contains(value))
+    option.strip_prefix("seccomp")?.strip_prefix(['=', ':']).filter(|value| !["unconfined", "builtin", "custom"].contains(value))
 }
 
 /// Returns the value of `swarm.shm-size`. It is empty for zero, which stands for the engine's default.

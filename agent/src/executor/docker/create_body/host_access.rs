@@ -1,7 +1,7 @@
 //! Adds the devices and the privileges of a task to the body of `POST /containers/create`. Performs no I/O.
 
 use bollard::models::{ContainerCreateBody, DeviceMapping, DeviceRequest};
-use swarm_types::host_access::HostSettings;
+use swarm_types::host_access::{CUSTOM_SECCOMP, HostSettings};
 
 /// The docker CLI translates this option itself, and the engine rejects it.
 const UNCONFINED_PATHS: &str = "systempaths=unconfined";
@@ -33,7 +33,7 @@ pub(super) fn add_host_settings(body: &mut ContainerCreateBody, settings: &HostS
         if option == UNCONFINED_PATHS {
             host.masked_paths = Some(Vec::new());
             host.readonly_paths = Some(Vec::new());
-        } else {
+        } else if option != CUSTOM_SECCOMP {
             host.security_opt.get_or_insert_default().push(option.clone());
         }
     }
