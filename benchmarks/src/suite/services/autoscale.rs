@@ -22,6 +22,8 @@ const ENOUGH_TASKS: u32 = HIGH_LOAD.div_ceil(TARGET);
 /// A slow response delays only the requests of its own client.
 const CLIENTS: u32 = 16;
 const KUBERNETES_PERIOD: Duration = Duration::from_secs(15);
+/// Lets the containers of the previous round stop, and the samples show the low load.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
@@ -49,7 +51,6 @@ fn measure_reaction(rounds: u32) -> Result<Measurement> {
     let spec = json!({
         "Name": "bench",
         "Labels": {
-            "swarm.autoscale": format!("min=2,max=10,requests={TARGET},down-after=3s"),
             "traefik.enable": "true",
             "traefik.http.routers.web.rule": "PathPrefix(`/`)",
             "traefik.http.services.web.loadbalancer.server.port": "8080",
@@ -83,9 +84,15 @@ fn measure_reaction(rounds: u32) -> Result<Measurement> {
 fn measure_round(cluster: &Cluster, load: &AtomicU32, phase: Duration) -> Result<[Duration; 2]> {
     let api = |request: &Request| cluster.api(1, request);
     load.store(LOW_LOAD, Relaxed);
+    let set_max = |max: u32| {
+        cluster.swarm(1, &["service", "update", "--detach", &format!("--autoscale=min=2,max={max},requests={TARGET}"), "bench"])?.ok()
+    };
+    set_max(2)?;
     queries::wait_for_tasks(api, 2, TIMEOUT)?;
+    sleep(SETTLING_TIME);
+    set_max(10)?;
     // The phase spreads the rounds over the interval of the samples.
-    sleep(Duration::from_secs(4) + phase);
+    sleep(SETTLING_TIME + phase);
     ensure!(queries::running_task_nodes(api)?.len() == 2, "the low load has added tasks");
     let raised_at = Timestamp::from_system(SystemTime::now());
     load.store(HIGH_LOAD, Relaxed);

@@ -13,6 +13,8 @@ use swarm_types::{
 const PERIODS: usize = 3;
 /// A load of this multiple of the target is no noise, so each period is one sample.
 const SURGE_RATIO: f64 = 1.5;
+/// Throttled tasks hide the demand. It then counts as this multiple of the replicas.
+const THROTTLED_GROWTH: f64 = 2.0;
 /// The length of a period for a smaller excess.
 const LONG_PERIOD: Duration = Duration::from_secs(5);
 /// A shorter gap in the reports is normal after a start or an election.
@@ -144,6 +146,10 @@ impl Autoscaler {
     fn find_excess(&self, period: usize, ratio: f64) -> Option<Demand> {
         let excesses = self.series.iter().filter_map(|series| {
             let mut periods: Vec<_> = series.get(..PERIODS * period)?.chunks(period).map(average).collect();
+            // Short bursts at the limit must not count double, because the added replicas would end them and be removed again.
+            if periods.iter().all(|demand| demand.is_throttled) {
+                periods.iter_mut().for_each(|demand| demand.low = demand.low.max(self.count as f64 * THROTTLED_GROWTH));
+            }
             periods.sort_by(|one, other| one.low.total_cmp(&other.low));
             (periods[0].low > self.count as f64 * ratio).then(|| periods[PERIODS / 2])
         });
@@ -185,7 +191,6 @@ impl Autoscaler {
     }
 }
 
-/// The flags are those of the newest sample.
 fn average(samples: &[Demand]) -> Demand {
     let mean = |value: fn(&Demand) -> Option<f64>| {
         let values = samples.iter().filter_map(value);
@@ -195,7 +200,8 @@ fn average(samples: &[Demand]) -> Demand {
         low: mean(|demand| Some(demand.low)).unwrap_or_default(),
         high: mean(|demand| Some(demand.high)).unwrap_or_default(),
         figures: MetricFigures { usage: mean(|demand| demand.figures.usage), ..samples[0].figures },
-        ..samples[0]
+        is_throttled: samples.iter().all(|demand| demand.is_throttled),
+        lacks_report: samples[0].lacks_report,
     }
 }
 

@@ -18,8 +18,6 @@ use swarm_types::{
 const TASK_DEMAND_MAX: f64 = 10.0;
 /// Tasks that use this fraction of their CPU limit are throttled.
 const THROTTLED_FRACTION: f64 = 0.95;
-/// Throttled tasks hide the demand. It then counts as this multiple of the replicas.
-const THROTTLED_GROWTH: f64 = 2.0;
 
 /// The recent reports of all nodes.
 #[derive(Debug, Clone, Default)]
@@ -47,6 +45,7 @@ pub(super) struct Demand {
     pub(super) low: f64,
     pub(super) high: f64,
     pub(super) figures: MetricFigures,
+    /// Whether all replicas are at their CPU limit.
     pub(super) is_throttled: bool,
     /// Whether a report is absent. A task that starts or warms up owes none.
     pub(super) lacks_report: bool,
@@ -125,12 +124,12 @@ impl SlotUsage {
         let amounts = self.measured.values().map(|usage| if is_cpu { usage.cores } else { usage.memory_bytes }.min(limit));
         let measured = self.measured.len() as f64;
         let usage = amounts.clone().sum::<f64>() / measured;
-        let sum: f64 = amounts.map(|amount| (amount / figures.target).min(TASK_DEMAND_MAX)).sum();
+        let low: f64 = amounts.map(|amount| (amount / figures.target).min(TASK_DEMAND_MAX)).sum();
         let is_throttled = is_cpu && usage >= (limit * THROTTLED_FRACTION).max(figures.target * (1.0 + policy.tolerance));
-        // The load of a missing slot may be what throttles the others.
-        let low = if is_throttled && measured == count && !is_updating(service) { sum.max(count * THROTTLED_GROWTH) } else { sum };
         let unknown = (count - measured - self.unschedulable.len() as f64).max(0.0);
         let high = if is_throttled { low.max(count) } else { low + unknown };
+        // The load of a missing slot may be what throttles the others.
+        let is_throttled = is_throttled && measured == count && !is_updating(service);
         Demand { low, high, figures: MetricFigures { usage: Some(usage), ..figures }, is_throttled, lacks_report: self.lacks_report }
     }
 }

@@ -138,6 +138,12 @@ fn throttled_tasks_double_and_pending_ones_add_nothing() {
 }
 
 #[test]
+fn short_bursts_at_the_limit_add_no_replica() {
+    let mut web = ClosedLoop::new(POLICY, 4, limit_cpu);
+    assert_eq!(Vec::from_iter((0..20).flat_map(|_| [web.run(1, 5.0), web.run(2, 3.2)].concat())), NONE);
+}
+
+#[test]
 fn a_node_speaks_only_for_its_own_tasks_and_silence_removes_no_replica() {
     let mut web = ClosedLoop::new(POLICY, 4, |_| {});
     let liar = web.world.node_id("n1");
