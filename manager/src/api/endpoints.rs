@@ -294,7 +294,8 @@ mod tests {
             assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
             assert_eq!(
                 matches!(handler, LeaderRead(_)),
-                *method == "GET" && (path.starts_with("/nodes") || *path == "/swarm/volume-moves"),
+                *method == "GET"
+                    && (path.starts_with("/nodes") || ["/swarm/volume-moves", "/swarm/services/{id}/autoscale"].contains(path)),
                 "{method} {path}"
             );
         }
