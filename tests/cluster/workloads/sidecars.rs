@@ -60,7 +60,8 @@ secrets: {{key: {{file: ./key}}}}"
     wait_for_pair(cluster)?;
 
     stack.swarm("service scale pair_web=2")?.ok()?;
-    expect_exit(&stack.docker("service update --no-resolve-image --env-add A=1 pair_log")?, 0, &["2 out of 2 tasks"])?;
+    // Without a new task there is no update status, so the docker CLI ends only once its count is complete.
+    expect_exit(&stack.docker("service update --no-resolve-image --label-add A pair_log")?, 0, &["2 out of 2 tasks"])?;
     expect_lines(cluster, "service ls --filter name=pair_log --format {{.Replicas}}", &["2/2"])?;
     stack.docker("service rm pair_web")?.ok()?;
     cluster.wait_running("pair_log", 0, LONG_TIMEOUT).map(drop)
