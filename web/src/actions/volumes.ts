@@ -61,7 +61,12 @@ export function removeKeptCopy({ Name, Node }: VolumeRow): Action {
       effect: "This deletes the data from before the move. The moved volume stays.",
       warning: "A removed copy cannot come back.",
       command: command("volume rm --node", Node.Name, Name),
-      apply: () => request("DELETE", volumePath(Name, "", { node: Node.ID })),
+      async apply() {
+        const { Rows } = await fetchSummary("volumes", { node: Node.ID, search: Name, limit: 200 });
+        const isKept = Rows.some((row) => row.Name === Name && row.State === "kept copy");
+        if (!isKept) throw new Error("This is no longer a kept copy, so nothing was removed.");
+        return request("DELETE", volumePath(Name, "", { node: Node.ID }));
+      },
     }),
   };
 }
