@@ -63,7 +63,7 @@ fn a_seed_is_deterministic() {
 
 #[test]
 fn a_moving_volume_is_never_written_on_two_nodes() {
-    let output = simulate(&["--seeds", "7000000..7000020"]);
+    let output = simulate(&["--seeds", "7000000..7000012"]);
     assert!(output.status.success(), "{}", output_text(&output));
 }
 

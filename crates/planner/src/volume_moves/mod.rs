@@ -43,6 +43,9 @@ pub fn start_move(
     let candidates = placement.nodes_by_load();
     let mut check = |node: &Node| check_target(state, &volumes, node).and_then(|()| placement.check(&successors, node));
     let target = match target {
+        Some(target) if target.id() == source => {
+            return Err(VolumeError::Occupied { volume: name.to_owned(), node: hostname(state, source) });
+        }
         Some(target) => check(target).map(|()| target)?,
         None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
     };
