@@ -174,7 +174,7 @@ paths:
                         Services: {type: array, items: {type: string}}
                         State:
                           enum: ["", moving, incomplete, missing, unreachable, kept copy, "kept copy, missing", "kept copy, unreachable"]
-        "403": {$ref: "#/components/responses/Error"}
+        "409": {$ref: "#/components/responses/Error"}
         "503": {$ref: "#/components/responses/Error"}
   /swarm/volumes/{id}:
     delete:

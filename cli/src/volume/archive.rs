@@ -85,6 +85,7 @@ async fn download(request: RequestBuilder, mut write: impl FnMut(&[u8]) -> CliRe
 pub(super) async fn import(args: &ImportArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [volume] = &args.volumes[..] else { return Err(invocation.wrong_args("requires 1 argument")) };
     let input: Box<dyn Read + Send> = match args.input.as_deref().filter(|path| *path != "-") {
+        Some(path) if path.is_dir() => return Err(CliError::new(format!("{} is a directory, not a tar archive", path.display()))),
         Some(path) => Box::new(File::open(path).map_err(|error| CliError::new(format!("could not read {}: {error}", path.display())))?),
         None if io::stdin().is_terminal() => return Err("the archive is missing; use -i or redirect the input".into()),
         None => Box::new(io::stdin()),

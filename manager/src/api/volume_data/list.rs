@@ -45,6 +45,13 @@ struct VolumeRow {
 pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let filters = request.query.get("filters");
     let lists = ask_nodes(context, &view.state, filters, request.query.lenient_flag("size")).await?;
+    // The engines refuse an invalid filter.
+    if !filters.is_empty()
+        && lists.values().all(Result::is_err)
+        && let Some(Err(error)) = lists.values().next()
+    {
+        return Err(error.clone().into());
+    }
     let warnings: Vec<_> = lists.values().filter_map(|list| Some(list.as_ref().err()?.to_string())).collect();
     // Only an engine can apply the filters.
     let mut rows = if filters.is_empty() { describe_unlisted(&view.state, &lists) } else { Vec::new() };
