@@ -1,6 +1,6 @@
 //! Decides whether a client may change the data of a secret or config, and lists the versions that the visible services run.
 
-use crate::{Admission, Denial, View};
+use crate::{Admission, Denial, View, check_sidecar_group};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::is_desired;
 use swarm_state::{Service, VersionContent};
@@ -20,7 +20,8 @@ pub fn check_new_payload_data(view: &View, id: PayloadId) -> Result<(), Denial> 
     Admission::of(view, &payload.labels, None)?;
     let is_protected = |spec: &ServiceSpec| {
         spec.task_template.payload_ids().any(|used| used == id)
-            && !Admission::of(view, &spec.labels, None).is_ok_and(|rules| rules.is_none_or(|rules| !rules.is_privileged(spec)))
+            && (!Admission::of(view, &spec.labels, None).is_ok_and(|rules| rules.is_none_or(|rules| !rules.is_privileged(spec)))
+                || check_sidecar_group(view, spec, None).is_err())
     };
     let Some(service) = state.services().find(|service| possible_specs(service).any(is_protected)) else { return Ok(()) };
     let user = match view.shows_service(service) {

@@ -15,8 +15,9 @@ pub fn check_sidecar_group(view: &View, spec: &ServiceSpec, stored: Option<&Serv
     let View { state, principal } = view;
     let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
     let primary = primary_name(&spec.labels);
+    // A stored sidecar is among them, because its old and its new task may run beside one primary.
     let members = state.sidecars_naming(primary.as_ref().unwrap_or(&spec.name)).chain(state.primary_of(spec));
-    let others = Vec::from_iter(members.filter(|it| it.current.spec.name != spec.name && stack_of(&it.current.spec.labels) == Some(stack)));
+    let others = Vec::from_iter(members.filter(|it| stack_of(&it.current.spec.labels) == Some(stack)));
     if primary.is_none() && others.is_empty() {
         return Ok(());
     }
