@@ -187,7 +187,7 @@ proptest! {
     /// The load has noise of 30 %, and a wave that is shorter than the window.
     #[test]
     fn a_noisy_load_never_adds_a_replica_after_removing_one(
-        level in 1.0..8.0,
+        level in 1.0..8.0_f64,
         count in 2..12_u64,
         wave in 0.0..0.8,
         period in 2..50_usize,
@@ -201,6 +201,7 @@ proptest! {
             counts.extend(web.run(1, height * level * noise));
         }
         prop_assert!(counts.windows(3).all(|steps| steps[0] < steps[1] || steps[1] > steps[2]), "{counts:?}");
-        prop_assert!((level / 1.2..=level * 2.6 + 1.0).contains(&(web.count() as f64)), "{counts:?}");
+        // The trace may end in the window after a doubling.
+        prop_assert!((level / 1.2..=level * if is_limited { 4.0 } else { 2.6 } + 1.0).contains(&(web.count() as f64)), "{counts:?}");
     }
 }
