@@ -7,7 +7,7 @@
 
 use super::ScheduleError;
 use croner::{
-    CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
+    CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday, YEAR_UPPER_LIMIT,
     parser::{CronParser, FixedTimeRule, Year},
 };
 use jiff::{
@@ -15,7 +15,7 @@ use jiff::{
     civil::DateTime,
     tz::{AmbiguousOffset, Offset, TimeZone},
 };
-use std::cmp::Ordering;
+use std::{cell::Cell, cmp::Ordering, rc::Rc};
 use swarm_types::{
     ServiceSpec, Timestamp,
     schedule::{SCHEDULE_LABEL, timezone_of},
@@ -23,6 +23,10 @@ use swarm_types::{
 
 /// Fits a list of all minutes and all hours. The planner parses the expression in each pass over its job.
 const EXPRESSION_BYTES_MAX: usize = 500;
+/// A search tries each second of a skipped hour, and fails after this many. The longest switch to summer time skips two hours.
+const GAP_STEPS_MAX: u32 = 7500;
+/// Each date falls on each weekday within this many years.
+const CYCLE_YEARS: i32 = 40;
 
 pub(super) struct Calendar {
     cron: Cron,
@@ -55,6 +59,13 @@ impl Calendar {
         Ok(Self { cron, zone: zone.ok_or_else(|| ScheduleError::Timezone(timezone.to_owned()))? })
     }
 
+    /// Whether the schedule occurs in every cycle of years. Searches the last one that croner knows, so that a failure is quick.
+    pub(super) fn recurs(&self) -> bool {
+        let year = i16::try_from(YEAR_UPPER_LIMIT - CYCLE_YEARS).ok();
+        let start = year.and_then(|year| DateTime::new(year, 1, 1, 0, 0, 0, 0).ok()?.to_zoned(self.zone.clone()).ok());
+        start.is_some_and(|start| self.cron.find_next_occurrence(&LocalTime::new(start), true).is_ok())
+    }
+
     pub(super) fn first_after(&self, time: Timestamp) -> Option<Timestamp> {
         self.cron.find_next_occurrence(&self.to_local(time)?, false).ok()?.to_timestamp()
     }
@@ -66,23 +77,35 @@ impl Calendar {
 
     fn to_local(&self, time: Timestamp) -> Option<LocalTime> {
         let second = jiff::Timestamp::from_second(time.as_nanos().div_euclid(1_000_000_000)).ok()?;
-        Some(LocalTime(second.to_zoned(self.zone.clone())))
+        Some(LocalTime::new(second.to_zoned(self.zone.clone())))
     }
 }
 
 /// Connects croner to this workspace's version of jiff.
 #[derive(Clone)]
-struct LocalTime(Zoned);
+struct LocalTime {
+    zoned: Zoned,
+    /// All times of one search share the count.
+    gap_steps_left: Rc<Cell<u32>>,
+}
 
 impl LocalTime {
+    fn new(zoned: Zoned) -> Self {
+        Self { zoned, gap_steps_left: Rc::new(Cell::new(GAP_STEPS_MAX)) }
+    }
+
+    fn moved_to(&self, zoned: Zoned) -> Self {
+        Self { zoned, gap_steps_left: Rc::clone(&self.gap_steps_left) }
+    }
+
     fn to_timestamp(&self) -> Option<Timestamp> {
-        self.0.timestamp().as_nanosecond().try_into().ok().map(Timestamp::from_nanos)
+        self.zoned.timestamp().as_nanosecond().try_into().ok().map(Timestamp::from_nanos)
     }
 }
 
 impl CronDateTime for LocalTime {
     fn to_civil(&self) -> CivilDateTime {
-        let time = &self.0;
+        let time = &self.zoned;
         let [month, day, hour, minute, second] =
             [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(|part| part.unsigned_abs().into());
         let date = CivilDate::from_parts_unchecked(time.year().into(), month, day);
@@ -90,26 +113,30 @@ impl CronDateTime for LocalTime {
     }
 
     fn civil_weekday(&self) -> Weekday {
-        Weekday::from_days_from_sunday(self.0.weekday().to_sunday_zero_offset().unsigned_abs().into())
+        Weekday::from_days_from_sunday(self.zoned.weekday().to_sunday_zero_offset().unsigned_abs().into())
     }
 
     fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
         let time = to_datetime(civil).ok_or(CronError::InvalidDate)?;
-        let zone = self.0.time_zone();
-        let with = |offset: Offset| offset.to_timestamp(time).map(|at| Self(at.to_zoned(zone.clone()))).or(Err(CronError::InvalidTime));
+        let zone = self.zoned.time_zone();
+        let with =
+            |offset: Offset| offset.to_timestamp(time).map(|at| self.moved_to(at.to_zoned(zone.clone()))).or(Err(CronError::InvalidTime));
         Ok(match zone.to_ambiguous_timestamp(time).offset() {
             AmbiguousOffset::Unambiguous { offset } => Resolution::Single(with(offset)?),
             AmbiguousOffset::Fold { before, after } => Resolution::Ambiguous(with(before)?, with(after)?),
-            AmbiguousOffset::Gap { .. } => Resolution::Gap,
+            AmbiguousOffset::Gap { .. } => {
+                self.gap_steps_left.set(self.gap_steps_left.get().checked_sub(1).ok_or(CronError::TimeSearchLimitExceeded)?);
+                Resolution::Gap
+            }
         })
     }
 
     fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(Self)
+        self.zoned.checked_add(SignedDuration::from_secs(seconds)).ok().map(|zoned| self.moved_to(zoned))
     }
 
     fn cmp_instant(&self, other: &Self) -> Ordering {
-        self.0.cmp(&other.0)
+        self.zoned.cmp(&other.zoned)
     }
 }
 
@@ -127,7 +154,7 @@ mod tests {
     /// Lists the occurrences of four days as a daemon finds them that wakes every quarter of an hour.
     fn tick_like_cron(expression: &str, zone: &TimeZone, start: Timestamp) -> Vec<(Timestamp, bool)> {
         let cron: Cron = expression.parse().unwrap();
-        let matches = |local: DateTime| cron.is_time_matching(&LocalTime(local.to_zoned(TimeZone::UTC).unwrap())).unwrap();
+        let matches = |local: DateTime| cron.is_time_matching(&LocalTime::new(local.to_zoned(TimeZone::UTC).unwrap())).unwrap();
         let to_local = |time: Timestamp| zone.to_datetime(jiff::Timestamp::from_nanosecond(time.as_nanos().into()).unwrap());
         let follows_clock = expression == "@hourly" || expression.split(' ').take(2).any(|field| field.starts_with('*'));
         let quarter = Duration::from_secs(900);
@@ -174,6 +201,23 @@ mod tests {
         for (days, day) in [("3 * mon", 3), ("20 * 1", 6), ("*/2 * mon", 13), ("* * 7", 5), ("* * 0", 5), ("L * *", 31)] {
             let next = Calendar::parse(&format!("0 0 {days}"), "UTC").unwrap().first_after(wednesday).unwrap();
             assert_eq!(next.to_string(), format!("2025-01-{day:02}T00:00:00Z"), "{days}");
+        }
+    }
+
+    #[test]
+    fn a_search_crosses_the_longest_gap_and_fails_without_steps() {
+        let calendar = Calendar::parse("* * * * * *", "Antarctica/Troll").unwrap();
+        let before = Timestamp::parse("2025-03-30T00:59:59Z").unwrap();
+        assert_eq!(calendar.first_after(before), Some(before.after(Duration::from_secs(1))));
+        let start = calendar.to_local(before).unwrap();
+        start.gap_steps_left.set(10);
+        assert!(calendar.cron.find_next_occurrence(&start, false).is_err());
+    }
+
+    #[test]
+    fn the_rarest_dates_recur() {
+        for weekday in 0..7 {
+            assert!(Calendar::parse(&format!("0 0 * 2 {weekday}#5"), "Europe/Berlin").unwrap().recurs(), "{weekday}");
         }
     }
 }

@@ -46,5 +46,6 @@ pub fn check_schedule_spec(spec: &ServiceSpec, existing: Option<&Service>, now: 
     if !is_scheduled(spec) {
         return Err(ScheduleError::Mode);
     }
-    Calendar::parse(expression, timezone_of(spec))?.first_after(now).map(drop).ok_or_else(|| ScheduleError::Never(expression.clone()))
+    let calendar = Calendar::parse(expression, timezone_of(spec))?;
+    if calendar.recurs() && calendar.first_after(now).is_some() { Ok(()) } else { Err(ScheduleError::Never(expression.clone())) }
 }
