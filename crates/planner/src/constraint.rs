@@ -6,6 +6,7 @@
 use ipnet::IpNet;
 use std::{
     cmp::Ordering::{self, Equal, Greater, Less},
+    collections::BTreeSet,
     net::IpAddr,
 };
 use swarm_state::Node;
@@ -37,7 +38,7 @@ enum Subject {
 
 #[derive(Debug, Clone)]
 enum Condition {
-    /// Stored in lower case, because the comparison ignores case.
+    /// Sorted and in lower case, because the scheduler searches a list of any length for each node, and ignores case.
     OneOf(Vec<String>),
     InSubnets(Vec<IpNet>),
     Exists,
@@ -117,7 +118,7 @@ impl Constraint {
         let condition = if subject == Subject::Ip {
             Condition::InSubnets(values.iter().map(|value| parse_subnet(value).ok_or_else(|| invalid(value))).collect::<Result<_, _>>()?)
         } else {
-            Condition::OneOf(values.iter().map(|value| value.to_lowercase()).collect())
+            Condition::OneOf(Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.to_lowercase()))))
         };
         Ok(Self { subject, condition, is_negated })
     }
@@ -126,7 +127,7 @@ impl Constraint {
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         let holds = self.subject.value(node).is_some_and(|actual| match &self.condition {
-            Condition::OneOf(values) => values.iter().any(|value| equal_ignoring_case(actual, value)),
+            Condition::OneOf(values) => contains_ignoring_case(values, actual),
             Condition::InSubnets(subnets) => actual.parse().is_ok_and(|node: IpAddr| subnets.iter().any(|subnet| subnet.contains(&node))),
             Condition::Exists => true,
             Condition::Compares { bound, accepted } => {
@@ -224,8 +225,9 @@ fn is_value(value: &str) -> bool {
     !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b.is_ascii_whitespace() || b":-_.*()?+[]\\^$|/".contains(&b))
 }
 
-fn equal_ignoring_case(actual: &str, lower: &str) -> bool {
-    actual.eq_ignore_ascii_case(lower) || !actual.is_ascii() && actual.to_lowercase() == lower
+fn contains_ignoring_case(sorted: &[String], actual: &str) -> bool {
+    let contains = |text: &str| sorted.binary_search_by(|value| value.bytes().cmp(text.bytes().map(|b| b.to_ascii_lowercase()))).is_ok();
+    contains(actual) || !actual.is_ascii() && contains(&actual.to_lowercase())
 }
 
 /// Returns the text after a whole word, regardless of its case.
@@ -305,7 +307,7 @@ mod tests {
             ("node.labels.zone", "in (west, EAST 1)", true),
             ("node.labels.zone", "IN(east,west)", false),
             ("node.labels.missing", "in (a)", false),
-            ("node.hostname", "in (alpha)", true),
+            ("node.hostname", "in (Zeta, beta, Gamma, beta, alpha)", true),
             ("node.ip", "in (10.9.9.9, 10.1.0.0/16)", true),
             ("node.labels.empty", "exists", true),
             ("engine.labels.disk", "exists", true),
