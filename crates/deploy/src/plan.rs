@@ -9,6 +9,7 @@ use swarm_types::{
     Extensions, ROUTE_LABEL, ServiceSpec,
     access::API_LABEL,
     deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions},
+    host_access::HostOption,
     sidecar::{SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, is_sidecar, primary_name},
 };
 
@@ -116,6 +117,7 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
             ("Labels", label @ (API_LABEL | ROUTE_LABEL)) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Image") => "the image".to_owned(),
             ("Labels", label @ (SIDECAR_VOLUMES_LABEL | SIDECAR_NAMESPACES_LABEL)) => format!("the label {label}"),
+            ("Labels", label) if HostOption::ALL.iter().any(|option| option.label() == label) => format!("the label {label}"),
             ("TaskTemplate", "ContainerSpec.Env") => "the environment".to_owned(),
             ("TaskTemplate", path) => format!("the field {}", path.split('.').find(|key| *key != "ContainerSpec")?),
             _ => return None,
@@ -126,4 +128,15 @@ fn explain(fields: &[FieldChange]) -> Option<String> {
         (only, []) => format!("{only} changes"),
         (last, others) => format!("{} and {last} change", others.join(", ")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_option_is_a_reason_and_a_plain_label_is_none() {
+        let fields = ["Labels.swarm.pid", "Labels.team"].map(|path| FieldChange { path: path.to_owned(), ..FieldChange::default() });
+        assert_eq!(explain(&fields).as_deref(), Some("the label swarm.pid changes"));
+    }
 }
