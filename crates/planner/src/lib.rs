@@ -84,6 +84,7 @@ pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
 pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
+pub use template::PREFERENCES_MAX;
 pub use volume_moves::{cancel_move, end_copy_pass, start_move};
 pub use volumes::commands::{VolumeError, adopt_volume, forget_volume};
 pub use volumes::mounts::{is_sticky, volume_users};

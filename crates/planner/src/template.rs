@@ -15,6 +15,9 @@ use swarm_types::{
     SpecId, TaskSpec, deploy::PayloadVersions, host_access::HostSettings,
 };
 
+/// The scheduler recurses once for each placement preference, and ignores those beyond this number.
+pub const PREFERENCES_MAX: usize = 16;
+
 /// A parsed task template. The CPU, memory and generic amounts are reservations.
 #[derive(Debug)]
 pub(crate) struct Template {
@@ -91,6 +94,7 @@ impl Template {
             spread: placement
                 .preferences
                 .iter()
+                .take(PREFERENCES_MAX)
                 .filter_map(|p| p.spread.as_ref().and_then(|s| SpreadKey::parse(&s.spread_descriptor)))
                 .collect(),
             spec,

@@ -2,7 +2,7 @@
 //!
 //! A setting that is unsafe to ignore belongs in `unsupported.rs`.
 
-use swarm_planner::{is_spread_descriptor, unresolved_affinities};
+use swarm_planner::{PREFERENCES_MAX, is_spread_descriptor, unresolved_affinities};
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU,
@@ -23,6 +23,7 @@ const SERVICE: &[Rule<ServiceSpec>] = &[
     ("a placement preference has no effect unless it names node.labels.KEY or engine.labels.KEY", |s| {
         spread_descriptors(s).any(|descriptor| !is_spread_descriptor(descriptor))
     }),
+    ("placement preferences after the first 16 have no effect", |s| spread_descriptors(s).count() > PREFERENCES_MAX),
     ("placement preferences have no effect on a global service or job", |s| is_global(s) && spread_descriptors(s).next().is_some()),
     ("the rollback settings have no effect on a job", |s| {
         (s.mode.replicated_job.is_some() || s.mode.global_job.is_some()) && s.rollback_config.is_some()
