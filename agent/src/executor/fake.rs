@@ -197,7 +197,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             }
             let health = state.initial_health;
             if let phase @ Phase::Created = state.containers.get_mut(&task).ok_or_else(|| no_such_container(id))? {
-                *phase = Phase::Running(RunningStatus { health, pid: 1, ports: vec![] });
+                *phase = Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() });
                 state.finish(Operation::Start, task, ContainerEventKind::Started);
             }
             Ok(())

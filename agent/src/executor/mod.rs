@@ -184,6 +184,7 @@ pub struct RunningStatus {
     pub pid: i64,
     /// The published host ports, including those that the engine chose.
     pub ports: Vec<PortConfig>,
+    pub has_anonymous_volume: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -125,6 +125,7 @@ impl TaskRecord {
         match observed.map(|container| &container.phase) {
             Some(Phase::Running(running)) => {
                 status.pid = running.pid;
+                status.has_anonymous_volume = running.has_anonymous_volume;
                 status.healthy = running.health == Health::Healthy;
                 self.status.port_status.ports = running.ports.clone();
             }

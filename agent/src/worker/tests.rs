@@ -47,7 +47,7 @@ impl FakeEngine {
     }
 
     fn set_health(&self, task: TaskId, health: Health) {
-        self.change(task, Some(Phase::Running(RunningStatus { health, pid: 1, ports: vec![] })), ContainerEventKind::Health);
+        self.change(task, Some(Phase::Running(RunningStatus { health, pid: 1, ..RunningStatus::default() })), ContainerEventKind::Health);
     }
 }
 
@@ -159,7 +159,7 @@ fn desired(desired_state: TaskState, task: &AssignedTask) -> AssignedTask {
 }
 
 fn running() -> Phase {
-    Phase::Running(RunningStatus { health: Health::Unchecked, pid: 1, ports: vec![] })
+    Phase::Running(RunningStatus { health: Health::Unchecked, pid: 1, ..RunningStatus::default() })
 }
 
 fn verbs(done: &[String]) -> Vec<&str> {

@@ -106,3 +106,8 @@ fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &
 pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Ingress
 }
+
+/// Whether the task has data that its successor does not get. Only the agent sees a `VOLUME` of the image.
+pub(crate) fn has_anonymous_volume(task: &Task) -> bool {
+    is_live(task) && task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume)
+}

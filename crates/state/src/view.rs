@@ -46,7 +46,7 @@ impl Task {
             // Docker counts the slots of jobs from zero, and its client relies on that.
             slot: if self.job_iteration.is_some() { self.slot.saturating_sub(1) } else { self.slot },
             node_id: self.node_id,
-            status: self.status.clone(),
+            status: self.status.to_api(),
             desired_state: self.desired_state,
             networks_attachments: Vec::new(),
             generic_resources: self.generic_resources.to_vec(),

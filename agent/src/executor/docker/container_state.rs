@@ -33,6 +33,12 @@ fn labelled_ports(inspected: &ContainerInspectResponse) -> impl Iterator<Item = 
     parse_ports(text)
 }
 
+/// The engine names such a volume with 64 hexadecimal digits.
+fn has_anonymous_volume(inspected: &ContainerInspectResponse) -> bool {
+    let mut names = inspected.mounts.iter().flatten().filter_map(|mount| mount.name.as_ref());
+    names.any(|name| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit()))
+}
+
 /// Old engines create a container with one network, and the executor connects the others afterwards.
 fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
     let label = inspected.config.as_ref().and_then(|config| config.labels.as_ref()?.get(LABEL_NETWORKS)?.parse::<usize>().ok());
@@ -51,6 +57,7 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
         Some(ContainerStateStatusEnum::CREATED) => Phase::Created,
         _ if state.running == Some(true) => Phase::Running(RunningStatus {
             health: health(state),
+            has_anonymous_volume: has_anonymous_volume(inspected),
             pid: state.pid.unwrap_or_default(),
             ports: inspected
                 .network_settings
@@ -147,7 +154,7 @@ mod tests {
         assert_eq!(phase(json!({"Status": "created", "ExitCode": 127, "Error": "no such file"})), Some(Phase::Created));
         let ended = ExitStatus { exit_code: 3, error: String::new() };
         assert_eq!(phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})), Some(Phase::Exited(ended)));
-        let running = |health| Some(Phase::Running(RunningStatus { health, pid: 7, ports: vec![] }));
+        let running = |health| Some(Phase::Running(RunningStatus { health, pid: 7, ..RunningStatus::default() }));
         assert_eq!(phase(json!({"Status": "running", "Running": true, "Pid": 7})), running(Health::Unchecked));
         assert_eq!(phase(json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7})), running(Health::Unchecked));
         for (word, health) in [("starting", Health::Starting), ("healthy", Health::Healthy), ("unhealthy", Health::Unhealthy)] {
@@ -187,7 +194,7 @@ mod tests {
             publish_mode: PublishMode::Host,
         };
         let ports = vec![port(PortProtocol::Udp, 53, 5353), port(PortProtocol::Tcp, 80, 32768)];
-        let running = RunningStatus { health: Health::Unchecked, pid: 7, ports };
+        let running = RunningStatus { health: Health::Unchecked, pid: 7, ports, ..RunningStatus::default() };
         assert_eq!(got.map(|c| c.phase), Some(Phase::Running(running)));
     }
 
@@ -204,7 +211,7 @@ mod tests {
         let config = json!({"Labels": {LABEL_PORTS: crate::task_labels::ports_text(&ports)}});
         let state = json!({"Status": "running", "Running": true, "Pid": 7});
         let got = view(json!({"Id": "c0ffee", "State": state, "Config": config})).map(|container| container.phase);
-        assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports })));
+        assert_eq!(got, Some(Phase::Running(RunningStatus { health: Health::Unchecked, pid: 7, ports, ..RunningStatus::default() })));
     }
 
     #[test]
@@ -239,5 +246,13 @@ mod tests {
         assert_eq!(read("running", "Up 3 seconds (unhealthy)"), own(true, true));
         assert_eq!(read("exited", "Exited (1) 2 seconds ago"), own(false, false));
         assert_eq!(read("removing", "Removal In Progress"), None);
+    }
+
+    #[test]
+    fn a_volume_with_a_generated_name_is_anonymous() {
+        for (name, has_anonymous_volume) in [("0f".repeat(32), true), ("db".to_owned(), false)] {
+            let got = view(json!({"Id": "c0ffee", "State": {"Running": true}, "Mounts": [{"Type": "volume", "Name": name}]}));
+            assert_eq!(got.unwrap().phase, Phase::Running(RunningStatus { has_anonymous_volume, ..RunningStatus::default() }));
+        }
     }
 }

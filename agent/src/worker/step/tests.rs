@@ -26,7 +26,7 @@ fn present(phase: Phase) -> Observation {
 }
 
 fn running(health: Health) -> Observation {
-    present(Phase::Running(RunningStatus { health, pid: 7, ports: vec![] }))
+    present(Phase::Running(RunningStatus { health, pid: 7, ..RunningStatus::default() }))
 }
 
 fn ended(exit_code: i64) -> Observation {

@@ -3,7 +3,7 @@
 use crate::{
     accounting::affinities::Affinities,
     orchestrator::drain::has_single_writer_storage,
-    predicates::{has_open_relocation, is_live, is_on_node},
+    predicates::{has_anonymous_volume, has_open_relocation, is_live, is_on_node},
 };
 use swarm_state::{Service, State};
 use swarm_types::{MountType, RestartCondition, TaskState, UpdateState, host_access::HostOption, volumes::is_local_volume};
@@ -14,12 +14,13 @@ pub(super) fn exclusion_reason(state: &State, service: &Service, affinities: &Af
     let update = service.update.as_ref().map(|update| update.state);
     let mut placed = state.tasks_of_service(service.id).filter(|task| is_live(task) && is_on_node(task));
     let follower = affinities.rules(service.id).and_then(|rules| state.service(*rules.followers.first()?));
-    let storage_of_sidecar = |sidecar: &Service| Some(format!("its sidecar {} {}", sidecar.current.spec.name, describe_storage(sidecar)?));
+    let storage_of_sidecar =
+        |sidecar: &Service| Some(format!("its sidecar {} {}", sidecar.current.spec.name, describe_storage(state, sidecar)?));
     Some(if service.job.is_some() {
         "it is a job".to_owned()
     } else if spec.mode.global.is_some() {
         "it is a global service".to_owned()
-    } else if let Some(storage) = describe_storage(service) {
+    } else if let Some(storage) = describe_storage(state, service) {
         format!("it {storage}")
     } else if let Some(reason) = state.sidecars_of(spec).find_map(|sidecar| storage_of_sidecar(sidecar)) {
         reason
@@ -39,7 +40,7 @@ pub(super) fn exclusion_reason(state: &State, service: &Service, affinities: &Af
 }
 
 /// Read-only mounts, anonymous volumes and named devices count too, because another node has other contents.
-fn describe_storage(service: &Service) -> Option<String> {
+fn describe_storage(state: &State, service: &Service) -> Option<String> {
     if service.current.spec.labels.contains_key(HostOption::Device.label()) {
         return Some("uses a device of its node".to_owned());
     }
@@ -47,6 +48,9 @@ fn describe_storage(service: &Service) -> Option<String> {
     let local = mounts.find(|mount| {
         mount.kind == MountType::Bind || mount.kind == MountType::Volume && mount.source.is_empty() || is_local_volume(mount)
     });
+    if local.is_none() && state.tasks_of_service(service.id).any(|task| has_anonymous_volume(task)) {
+        return Some("has a local volume that its image declares".to_owned());
+    }
     local.map(|mount| match mount.kind {
         MountType::Bind => format!("mounts the path {} of its node", mount.source),
         _ if mount.source.is_empty() => format!("has a local volume at {}", mount.target),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     accounting::loads::Loads,
-    predicates::is_unplaced,
+    predicates::{has_anonymous_volume, is_unplaced},
     template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
 };
@@ -45,8 +45,9 @@ pub(super) fn node_to_claim(state: &State, request: &PlacementRequest<'_>, data_
     for (id, rival) in rules.never_with.iter().filter(|(_, rival)| !rival.is_displaced) {
         let request = PlacementRequest::of(state, *id, &rival.template);
         // The rival could take a partner of the service along, and the next claim would chase both.
-        let may_move =
-            rival.is_stateless && (rules.with.is_empty() || loads.affinities.rules(*id).is_none_or(|rules| rules.followers.is_empty()));
+        let may_move = rival.is_stateless
+            && !state.tasks_of_service(*id).any(|task| has_anonymous_volume(task))
+            && (rules.with.is_empty() || loads.affinities.rules(*id).is_none_or(|rules| rules.followers.is_empty()));
         let fitting = loads.nodes().map(|(node, _)| node).filter(|node| may_move && request.check(*node, loads).is_ok());
         rivals.push((*id, fitting.take(2).collect::<Vec<_>>()));
     }

@@ -220,7 +220,7 @@ impl World {
         TaskStatus { state, timestamp: self.now, message: state.to_string(), ..TaskStatus::default() }
     }
 
-    fn record_reports(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
+    pub(crate) fn record_reports(&mut self, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
         let recorded = record_statuses(&self.state, node, reports, self.now);
         assert_eq!(recorded.refused, []);
         self.commit(Actor::Agent, recorded.changes);

@@ -125,6 +125,14 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
+    /// Returns the status without what only the managers read.
+    #[must_use]
+    pub fn to_api(&self) -> Self {
+        let mut status = self.clone();
+        status.container_status.iter_mut().for_each(|container| container.has_anonymous_volume = false);
+        status
+    }
+
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
         let container = self.container_status.as_mut().map(|container| &mut container.container_id);
@@ -144,6 +152,9 @@ pub struct ContainerStatus {
     /// Whether the running container has passed a health check, from its spec or its image. Docker does not have this field.
     #[serde(rename = "Healthy", skip_serializing_if = "is_default")]
     pub healthy: bool,
+    /// Whether the running container has a volume that no successor gets, as for a `VOLUME` of its image. The API omits this field.
+    #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
+    pub has_anonymous_volume: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

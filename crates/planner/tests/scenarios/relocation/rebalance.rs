@@ -146,3 +146,27 @@ fn a_sidecar_moves_with_its_primary_unless_it_has_local_data() {
     assert_eq!(["web", "log", "db"].map(|name| world.spread(name)), [[1, 1], [1, 1], [2, 0]]);
     assert_eq!(start_rebalance(&mut world).moves, []);
 }
+
+#[test]
+fn the_volume_of_an_image_moves_neither_for_a_rival_nor_in_a_rebalance() {
+    let mut world = World::with_nodes(2).service("db", 4).settled();
+    let task = world.newest("db.1");
+    let container_status = Some(ContainerStatus { has_anonymous_volume: true, ..ContainerStatus::default() });
+    world.record_reports(task.node_id.unwrap(), &[(task.id, TaskStatus { container_status, ..task.status.clone() })]);
+    let mut world = world.service_with("batch", 1, never_with("db"));
+    world.settle_for(60);
+    assert_eq!(world.spread("db"), [2, 2]);
+    let plan = start_rebalance(&mut grown(world, 4));
+    assert_eq!((plan.moves.len(), plan.skipped[0].reason.as_str()), (0, "it has a local volume that its image declares"));
+}
+
+#[test]
+fn any_number_of_preferences_is_placed_and_rebalanced() {
+    let mut world = rebalancing(|spec| {
+        spread_over_zones(spec);
+        let preferences = &mut spec.task_template.placement.get_or_insert_default().preferences;
+        preferences.resize(5000, preferences[0].clone());
+    });
+    world.settle_for(30);
+    assert_eq!(world.spread("web"), [3, 3]);
+}
