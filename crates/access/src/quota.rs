@@ -12,6 +12,7 @@ use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
     FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
     access::{Amounts, QuotaResource, StackPolicy},
+    placement::Affinity,
     schedule::SchedulePolicy,
     sidecar::{SIDECAR_LABEL, primary_name},
 };
@@ -26,6 +27,8 @@ const CEILINGS: [(QuotaResource, u64); 5] = [
     (QuotaResource::ConfigBytes, 64 << 20),
 ];
 const COUNT_CEILING: u64 = 1000;
+/// The planner resolves all rules between services after a change of one, and each name may imply dozens of rules.
+const AFFINITY_NAMES_CEILING: usize = 256;
 
 /// Has an entry for every resource.
 #[must_use]
@@ -42,6 +45,7 @@ pub fn check_quota(View { state, principal }: &View, others: &State, policy: &St
     let mut limits = Amounts::new();
     if !principal.is_cluster_admin() {
         check_counts(state, policy, written)?;
+        check_affinity_names(state, others, stack, written)?;
         limits.extend(CEILINGS);
     }
     limits.extend(&policy.quota);
@@ -134,6 +138,25 @@ fn check_counts(state: &State, policy: &StackPolicy, written: &[&Object]) -> Res
         }
     }
     Ok(())
+}
+
+fn check_affinity_names(state: &State, others: &State, stack: &str, written: &[&Object]) -> Result<(), Denial> {
+    let count = |object: &Object| {
+        let service = object.as_service()?;
+        let specs = service.active_specs().map(|stored| &*stored.spec).chain(rollback_target(state, service));
+        specs.map(|spec| Affinity::of(&spec.labels)).map(|names| names.with.len() + names.never_with.len()).max().filter(|names| *names > 0)
+    };
+    if written.iter().all(|new| count(new) <= replaced_object(state, new).as_ref().and_then(count)) {
+        return Ok(());
+    }
+    let mut counts: BTreeMap<_, _> = others.stack_objects(stack).map(|other| (other.key(), count(&other))).collect();
+    counts.extend(written.iter().map(|new| (new.key(), count(new))));
+    if counts.into_values().flatten().sum::<usize>() <= AFFINITY_NAMES_CEILING {
+        return Ok(());
+    }
+    Err(Denial(format!(
+        "the swarm.placement labels of stack {stack} may have {AFFINITY_NAMES_CEILING} names in all; only an admin of the cluster may add more"
+    )))
 }
 
 fn refuse(stack: &str, allowed: &str, flags: &str) -> Denial {

@@ -53,3 +53,15 @@ async fn a_rebalance_is_one_audited_write_that_changes_no_service() {
     allowed(world.delete("/swarm/rebalance").await);
     assert_eq!(field(&allowed(root.get("/swarm/rebalance").await)["Moves"], "/State"), ["cancelled"]);
 }
+
+#[tokio::test]
+async fn the_rules_of_a_deployer_are_bounded() {
+    let (_world, deployer) = shop().await;
+    let spec = |number| with_label(service(&format!("shop_{number}")), NEVER_WITH_LABEL, &["db"; 16].join(","));
+    for number in 0..16 {
+        allowed(deployer.create(&spec(number)).await);
+    }
+    let (status, body) = deployer.create(&spec(16)).await;
+    assert!(status == StatusCode::FORBIDDEN && message(&body).contains("256 names"), "{status} {body}");
+    allowed(deployer.create(&service("shop_db")).await);
+}
