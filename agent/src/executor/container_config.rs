@@ -16,7 +16,7 @@ use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, rest
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform, PortConfig,
-    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId, Timestamp,
     access::{ServiceAccount, stack_of},
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
@@ -70,7 +70,7 @@ pub struct ContainerConfig {
     pub stack: Option<String>,
     pub restriction: Option<Arc<Restriction>>,
     /// The engine must not create these volumes.
-    pub existing_volumes: Vec<String>,
+    pub existing_volumes: BTreeMap<String, Timestamp>,
     /// See [`container_name`].
     pub name: String,
     /// All templates are expanded.

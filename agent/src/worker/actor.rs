@@ -18,7 +18,7 @@ use crate::{
     },
     network::NetworkConfig,
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::{AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{Backoff, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp, limits::truncate_status_text};
 use tokio::{
@@ -47,7 +47,7 @@ pub(super) struct Directive {
     /// Replaces the task's first template. A reload changes the versions of its secrets and configs this way.
     pub(super) spec: Option<Arc<SharedSpec>>,
     /// Replaces `awaits_volumes` and `existing_volumes` of the first assignment. A move changes them.
-    pub(super) volumes: Option<(bool, Vec<String>)>,
+    pub(super) volumes: Option<(bool, BTreeMap<String, Timestamp>)>,
 }
 
 #[derive(Debug)]

@@ -125,7 +125,7 @@ mod tests {
             generic_resources: vec![],
             has_host_access: false,
             restriction: None,
-            existing_volumes: Vec::new(),
+            existing_volumes: [].into(),
             awaits_volumes: false,
         }
     }

@@ -1,7 +1,7 @@
 //! The messages of a session between an agent and a manager.
 
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 pub use swarm_types::SharedSpec;
 use swarm_types::{
     Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId,
@@ -295,9 +295,10 @@ pub struct AssignedTask {
     /// Set if the task's stack is restricted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restriction: Option<Arc<crate::restriction::Restriction>>,
-    /// The volumes that hold data on this node. The agent rejects the task if one is missing, because the engine would create it empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub existing_volumes: Vec<String>,
+    /// The volumes that hold data on this node, each with the time of its record. The agent rejects the task if one is missing, because
+    /// the engine would create it empty. It also does so if a later move has copied one, which a restored state does not know.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub existing_volumes: BTreeMap<String, Timestamp>,
     /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,

@@ -130,7 +130,7 @@ pub fn detail(
         schedule: describe_schedule(view, service),
         primary: view.state.primary_of(spec).map(|primary| Reference::service(primary)),
         sidecars: view.state.sidecars_of(spec).map(|sidecar| Reference::service(sidecar)).collect(),
-        volumes: parameters.page(volume_uses(&view.state, view.state.tasks_of_service(service.id).map(|task| &**task), None)),
+        volumes: parameters.page(volume_uses(&view.state, std::iter::once::<&Service>(service), None)),
         host_options: HostOption::in_labels(&spec.labels).map(|(option, value)| format!("{option}={value}")).collect(),
         command: [container.command, container.args].concat(),
         env: container.env,

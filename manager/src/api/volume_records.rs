@@ -15,11 +15,11 @@ use swarm_state::Node;
 pub(super) fn list_uses(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = &view.state;
     let node = optional_node(view, request.query.get("node"))?.map(Node::id);
-    let tasks: Vec<_> = match request.query.get("service") {
-        "" => state.tasks().collect(),
-        service => state.tasks_of_service(resolve::service(view, service)?.id).collect(),
+    let services: Vec<_> = match request.query.get("service") {
+        "" => state.services().filter(|service| view.shows_service(service)).collect(),
+        service => vec![resolve::service(view, service)?],
     };
-    json(StatusCode::OK, &volume_uses(state, tasks.into_iter().map(|task| &**task).filter(|task| view.shows_task(task)), node))
+    json(StatusCode::OK, &volume_uses(state, services.into_iter().map(|service| &**service), node))
 }
 
 /// Runs on the leader, because only the leader counts the bytes.

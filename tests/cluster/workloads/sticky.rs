@@ -45,6 +45,7 @@ fn drain_twice(cluster: &Cluster, node: &str) -> Result<()> {
     let reason =
         format!("volume sticky_data is on node {node}, which is drained: activate it, or run `swarm volume move sticky_data NODE`");
     wait_for_pending(cluster, "sticky_db", 1, &reason)?;
+    expect_exit(&stack.swarm(&format!("volume rm --node {node} sticky_data"))?, 1, &["has the current data of sticky_"])?;
     stack.docker(&format!("node update --availability active {node}"))?.ok()?;
     let db = wait_for_replacement(cluster, "sticky_db", &db)?;
     let backup = wait_for_replacement(cluster, "sticky_backup", &backup)?;

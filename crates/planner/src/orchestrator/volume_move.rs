@@ -8,6 +8,7 @@ use crate::{
     defaults::PROGRESS_DEADLINE,
     planning_pass::PlanningPass,
     predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
+    sidecars::sidecar_tasks,
     slots::SlotKey,
     volume_moves::{printable, require_no_global_user},
     volumes::mounts::{group_users, hostname, slot_volumes},
@@ -66,8 +67,11 @@ impl<'a> MovePass<'_, 'a> {
         if *phase == MovePhase::Stopping {
             return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
         }
-        successors.iter().try_for_each(|(_, task)| self.check_successor(task))?;
-        if let Some((_, task)) = successors.iter().find(|(_, task)| task.status.state < TaskState::Ready) {
+        // A successor without a container does not wait for the images of its sidecars.
+        let sidecars = successors.iter().flat_map(|(_, task)| sidecar_tasks(self.planning, task)).filter(|task| is_desired(task));
+        let arriving: Vec<_> = successors.iter().map(|(_, task)| Arc::clone(task)).chain(sidecars).collect();
+        arriving.iter().try_for_each(|task| self.check_successor(task))?;
+        if let Some(task) = arriving.iter().find(|task| task.status.state < TaskState::Ready) {
             return self.wait_for(task, "did not become ready on the target");
         }
         if let Some(job) = running.find(|task| task.job_iteration.is_some()) {

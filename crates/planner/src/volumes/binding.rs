@@ -82,7 +82,11 @@ impl VolumeRecords<'_> {
             return Some(format!("volume {name} is moving to node {}", hostname(self.state, moving.target)));
         }
         let host = &volume.copies.get(&node).filter(|copy| copy.state == CopyState::Kept)?.hostname;
-        Some(format!("volume {name} has an outdated copy on node {host}: remove it with `swarm volume rm --node {host} {name}`"))
+        let command = if self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down) { "rm" } else { "forget" };
+        Some(format!(
+            "volume {name} has an outdated copy on node {host}: drop it with `swarm volume {command} --node {host} {name}`, \
+             or return to it with `swarm volume adopt {name} {host}`"
+        ))
     }
 
     /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if that node accepts tasks.
@@ -121,9 +125,25 @@ impl SlotRequest<'_, '_> {
         }
         match self.find_data(volumes) {
             Ok(Some((node, volume))) => Binding::Node { node, volume: volume.name.clone() },
-            Ok(None) => Binding::New { excluded: self.excluded_nodes(volumes) },
+            Ok(None) => self.bind_new(volumes),
             Err(reason) => Binding::Blocked(reason),
         }
+    }
+
+    /// Names an outdated copy if the task has no other node.
+    fn bind_new(&self, volumes: &[&Volume]) -> Binding {
+        let excluded = self.excluded_nodes(volumes);
+        let template = self.templates.get(self.task.spec);
+        let candidates = || self.records.state.nodes().filter(|node| is_ready(node) && template.is_none_or(|template| template.fits(node)));
+        if excluded.is_empty() || candidates().any(|node| !excluded.contains(&node.id())) {
+            return Binding::New { excluded };
+        }
+        let obstacle = volumes.iter().find_map(|volume| {
+            let mut copies =
+                volume.copies.iter().filter(|(_, copy)| candidates().any(|node| node.api.description.hostname == copy.hostname));
+            copies.find_map(|(node, _)| self.records.obstacle(volume, *node))
+        });
+        obstacle.map_or(Binding::New { excluded }, Binding::Blocked)
     }
 
     fn sharers(&self) -> Vec<&Service> {

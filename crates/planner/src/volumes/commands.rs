@@ -40,15 +40,29 @@ pub enum VolumeError {
     TooManyMoves(usize),
 }
 
-/// Drops one copy from the record. Its slots then start on an empty volume. `node` is a host name or an id, or empty for the only copy.
+/// Gives up one copy. Its slots then start on an empty volume. `node` is a host name or an id, or empty for the only current copy.
 pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change>, VolumeError> {
-    let node = select_copy(state, idle_volume(state, name)?, node, "node")?;
+    let stored = idle_volume(state, name)?;
+    let node = select_copy(state, stored, node, "node").or_else(|error| {
+        let is_named = |(id, copy): &(&NodeId, &VolumeCopy)| copy.state == CopyState::Kept && names_copy(state, node, **id, copy);
+        stored.copies.iter().find(is_named).map(|(id, _)| *id).filter(|_| matches!(error, VolumeError::NotOnNode { .. })).ok_or(error)
+    })?;
     // A task that its agent rejects for a missing volume must not prevent this.
     require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
     let mut records = VolumeRecords::new(state);
+    let copy = &stored.copies[&node];
+    let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
+    let is_bound = stored.is_pinned || users.any(|service| records.binds(stored, service));
+    let may_return = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
     let volume = records.edit(name);
-    volume.copies.remove(&node);
-    volume.is_pinned &= !volume.copies.is_empty();
+    if is_bound && may_return && copy.state == CopyState::InUse {
+        // A new slot would otherwise start on the old files.
+        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), ..copy.clone() });
+        volume.is_pinned = true;
+    } else {
+        volume.copies.remove(&node);
+        volume.is_pinned &= !volume.copies.is_empty();
+    }
     Ok(records.changes())
 }
 
@@ -75,7 +89,9 @@ pub fn adopt_volume(state: &State, name: &str, node: &Node, from: &str, now: Tim
 
 /// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
 pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &Node, now: Timestamp) {
-    let mut new = VolumeCopy::new(target, CopyState::InUse, now);
+    // The clock of an earlier leader may have been ahead.
+    let recorded_at = volume.copies.get(&target.id()).map_or(now, |copy| copy.recorded_at.max(now));
+    let mut new = VolumeCopy::new(target, CopyState::InUse, recorded_at);
     for (_, old) in volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id()) {
         old.state = CopyState::Kept;
         for (service, slots) in std::mem::take(&mut old.slots) {
@@ -93,9 +109,7 @@ pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume
 
 /// Also finds the copy of a removed node.
 pub(crate) fn select_copy(state: &State, volume: &Volume, node: &str, flag: &'static str) -> Result<NodeId, VolumeError> {
-    let is_match =
-        |(id, copy): &(NodeId, &VolumeCopy)| ["", id.as_str(), id.short(), &copy.hostname, &hostname(state, *id)].contains(&node);
-    let matches: Vec<_> = volume.current_copies().filter(is_match).collect();
+    let matches: Vec<_> = volume.current_copies().filter(|(id, copy)| node.is_empty() || names_copy(state, node, *id, copy)).collect();
     let volume = volume.name.clone();
     match matches[..] {
         [(id, _)] => Ok(id),
@@ -103,6 +117,10 @@ pub(crate) fn select_copy(state: &State, volume: &Volume, node: &str, flag: &'st
         [] => Err(VolumeError::NotOnNode { volume, node: node.to_owned() }),
         _ => Err(VolumeError::Ambiguous { volume, flag }),
     }
+}
+
+fn names_copy(state: &State, text: &str, node: NodeId, copy: &VolumeCopy) -> bool {
+    [node.as_str(), node.short(), &copy.hostname, &hostname(state, node)].contains(&text)
 }
 
 fn require_unused(state: &State, name: &str, node: NodeId, counts: impl Fn(&Task) -> bool) -> Result<(), VolumeError> {

@@ -2,12 +2,13 @@
 
 use super::{
     mounts::{hostname, is_global, is_sticky, own_volumes, owner_of, resolve_name, slot_volumes},
-    records::VolumeRecords,
+    records::{VolumeRecords, lasting_slot},
 };
 use crate::{constraint::parse_constraints, predicates::is_desired};
-use swarm_state::{CopyState, State, Task, VolumeMove};
+use std::collections::BTreeMap;
+use swarm_state::{CopyState, Service, State, Task, VolumeMove};
 use swarm_types::{
-    NodeId, ServiceSpec, TaskState,
+    NodeId, ServiceSpec, TaskState, Timestamp,
     volumes::{STICKY_LABEL, VolumeMoveStatus, VolumeUse, local_volume_sources, sticky_label},
 };
 
@@ -59,20 +60,18 @@ fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
     constraints.is_some_and(|all| !all.is_empty() && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1)
 }
 
-/// Returns the volumes that must already exist on the task's node.
+/// Returns the volumes that must already exist on the task's node, each with the time of its record.
 #[must_use]
-pub fn existing_volumes(state: &State, task: &Task) -> Vec<String> {
+pub fn existing_volumes(state: &State, task: &Task) -> BTreeMap<String, Timestamp> {
     if task.status.state >= TaskState::Running || state.volumes().iter().len() == 0 {
-        return Vec::new();
+        return BTreeMap::new();
     }
-    let must_exist = |name: &str| {
-        let volume = state.volumes().named(name)?;
-        Some(
-            volume.state_on(task.node_id?)? == CopyState::InUse
-                && VolumeRecords::new(state).binds(volume, owner_of(state, task.service_id?)?),
-        )
+    let required = |name: String| {
+        let volume = state.volumes().named(&name)?;
+        let copy = volume.copies.get(&task.node_id?).filter(|copy| copy.state == CopyState::InUse)?;
+        VolumeRecords::new(state).binds(volume, owner_of(state, task.service_id?)?).then_some((name, copy.recorded_at))
     };
-    own_volumes(state, task.spec, task.slot).filter(|name| must_exist(name) == Some(true)).collect()
+    own_volumes(state, task.spec, task.slot).filter_map(required).collect()
 }
 
 /// Whether the task, or the primary of a sidecar, is a successor that waits on the target of a move.
@@ -85,19 +84,30 @@ pub fn awaits_volumes(state: &State, task: &Task) -> bool {
     task.slot > 0 && task.desired_state == TaskState::Ready && state.volumes().active_moves().any(|moving| brings_volume(moving))
 }
 
-/// Returns where the slots of these tasks have their data. A task that waits for a node counts too.
-pub fn volume_uses<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>, on_node: Option<NodeId>) -> Vec<VolumeUse> {
+/// Returns where the slots of these services have their data. A task that waits for a node counts too, and so does the next run of a
+/// schedule. The list for a node omits the services whose label accepts the loss of that node.
+pub fn volume_uses<'a>(state: &State, services: impl Iterator<Item = &'a Service>, on_node: Option<NodeId>) -> Vec<VolumeUse> {
     let records = VolumeRecords::new(state);
     let mut uses = Vec::new();
-    for task in tasks.filter(|task| is_desired(task)) {
-        let volumes: Vec<_> = slot_volumes(state, task.spec, task.slot).iter().filter_map(|name| state.volumes().named(name)).collect();
-        let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { continue };
+    let slots = services.flat_map(|service| {
+        let tasks = state.tasks_of_service(service.id).filter(|task| is_desired(task));
+        let next_run = service.schedule.as_ref().map(|_| (service.id, service.current.template, 1, None));
+        tasks.map(move |task| (service.id, task.spec, task.slot, lasting_slot(task))).chain(next_run)
+    });
+    for (service, spec, number, slot) in slots {
+        let volumes: Vec<_> = slot_volumes(state, spec, number).iter().filter_map(|name| state.volumes().named(name)).collect();
+        let Some(owner) = owner_of(state, service) else { continue };
         let service = &owner.current.spec.name;
-        let slot = super::records::lasting_slot(task);
         let sticky = volumes.iter().any(|volume| records.binds(volume, owner));
+        if on_node.is_some() && !sticky && sticky_label(&owner.current.spec.labels) == Some(false) {
+            continue;
+        }
         for volume in volumes {
             let copies = volume.current_copies().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
-            let own = copies.filter(|(_, copy)| slot.map_or(copy.slots.contains_key(service), |slot| copy.has_slot(service, slot)));
+            // A job that has not run yet takes the only copy.
+            let has_no_choice = sticky && volume.current_copies().nth(1).is_none();
+            let own = copies
+                .filter(|(_, copy)| slot.map_or(has_no_choice || copy.slots.contains_key(service), |slot| copy.has_slot(service, slot)));
             uses.extend(own.map(|(_, copy)| VolumeUse {
                 volume: volume.name.clone(),
                 service: service.clone(),

@@ -6,9 +6,14 @@ use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 use swarm_state::{Change, CopyState, Node, Object, Service, State, Task, Volume, VolumeCopy, VolumeMove};
-use swarm_types::{NodeId, TaskState, Timestamp, access::stack_of, volumes::sticky_label};
+use swarm_types::{
+    NodeId, TaskState, Timestamp,
+    access::stack_of,
+    volumes::{MovePhase, sticky_label},
+};
 
 /// Keeps a record far below the size limit of a batch. A further slot of a sticky service waits.
 pub(crate) const COPIES_MAX: usize = 1000;
@@ -44,7 +49,14 @@ impl<'a> VolumeRecords<'a> {
     /// A move holds its volumes until it ends.
     pub(crate) fn put_move(&mut self, volume_move: VolumeMove) {
         let move_id = (!volume_move.phase.is_terminal()).then_some(volume_move.id);
-        volume_move.volumes.iter().for_each(|name| self.edit(name).move_id = move_id);
+        for name in &volume_move.volumes {
+            let volume = self.edit(name);
+            volume.move_id = move_id;
+            // The final pass leaves its attempt on the source. The agent then starts no task there for an older record.
+            if let Some(source) = volume.copies.get_mut(&volume_move.source).filter(|_| volume_move.phase == MovePhase::Finishing) {
+                source.recorded_at = Timestamp::default().after(Duration::from_millis(volume_move.attempt));
+            }
+        }
         self.move_drafts.push(volume_move);
     }
 
@@ -78,9 +90,10 @@ impl<'a> VolumeRecords<'a> {
         let spec = &owner.current.spec;
         let others = volume.copies.values().flat_map(|copy| copy.slots.keys()).filter(|name| **name != spec.name);
         let mut others = others.filter_map(|name| self.state.service_named(name));
+        let was_sticky = || volume.sticky_service.as_ref().is_some_and(|name| self.state.service_named(name).is_none());
         volume.is_pinned
             || is_sticky(self.state, spec)
-            || sticky_label(&spec.labels).is_none() && others.any(|other| is_sticky(self.state, &other.current.spec))
+            || sticky_label(&spec.labels).is_none() && (was_sticky() || others.any(|other| is_sticky(self.state, &other.current.spec)))
     }
 
     pub(crate) fn binds_service(&self, service: &Service) -> bool {
@@ -105,12 +118,31 @@ impl<'a> VolumeRecords<'a> {
             let Some(node) = task.node_id else { continue };
             for name in own_volumes(self.state, task.spec, task.slot) {
                 is_changed |= Some(task.id) == newest && self.record(&name, task, node, now);
+                is_changed |= self.record_label(&name, task);
                 let copy = self.get(&name).and_then(|volume| volume.copies.get(&node));
                 if copy.is_some_and(|copy| copy.state == CopyState::Planned && has_used(task, copy)) {
                     self.edit(&name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
                     is_changed = true;
                 }
             }
+        }
+        is_changed
+    }
+
+    /// Returns whether the record changed.
+    fn record_label(&mut self, name: &str, task: &Task) -> bool {
+        let state = self.state;
+        let service = task.service_id.filter(|id| owner_of(state, *id).is_some()).and_then(|id| state.service(id));
+        let Some((service, volume)) = service.zip(self.get(name)) else { return false };
+        let spec = &service.current.spec;
+        let has_label = sticky_label(&spec.labels) == Some(true);
+        let is_changed = match &volume.sticky_service {
+            Some(recorded) if *recorded == spec.name => !has_label,
+            Some(recorded) => has_label && state.service_named(recorded).is_none(),
+            None => has_label,
+        };
+        if is_changed {
+            self.edit(name).sticky_service = has_label.then(|| spec.name.clone());
         }
         is_changed
     }

@@ -92,7 +92,7 @@ fn a_sticky_task_waits_for_its_node_until_the_operator_forgets_the_volume() {
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is drained");
     world.activate("n1");
     world.step();
-    assert_eq!(existing_volumes(&world.state, &world.newest("db.1")), ["data"]);
+    assert_eq!(Vec::from_iter(existing_volumes(&world.state, &world.newest("db.1")).into_keys()), ["data"]);
     assert_eq!(location(&mut world, "db.1"), "n1");
     world.down("n1");
     assert_waits(&mut world, "db.1", "volume data is on node n1, which is down");
@@ -337,6 +337,88 @@ fn the_volume_of_a_sidecar_binds_its_primary_and_moves_it() {
     assert_eq!(world.running("cache"), 0);
     advance_to(&mut world, MovePhase::Completed);
     assert_eq!(["web.1", "cache.1"].map(|slot| location(&mut world, slot)), ["n1"; 2]);
+}
+
+#[test]
+fn a_sidecar_that_cannot_run_on_the_target_stops_no_task() {
+    let mut world = database().service_with("logs", 1, label("swarm.sidecar-of", "db")).settled();
+    let before = world.tasks("db");
+    start(&mut world, "data", "n2").unwrap();
+    advance_to(&mut world, MovePhase::Preparing);
+    world.step();
+    world.step();
+    world.report("db.1", TaskState::Ready);
+    world.step();
+    assert_eq!(last_move(&world).phase, MovePhase::Preparing);
+    world.report("logs.1", TaskState::Rejected);
+    world.settle();
+    assert!(last_move(&world).error.starts_with("logs.1 cannot run on the target"));
+    assert_eq!(world.tasks("db"), before);
+}
+
+#[test]
+fn only_a_state_that_knows_the_final_pass_admits_a_task_to_its_source() {
+    let mut world = database();
+    let mut task = (*world.newest("db.1")).clone();
+    task.status.state = TaskState::Assigned;
+    world.advance(1);
+    start(&mut world, "data", "n2").unwrap();
+    let attempt = Timestamp::default().after(Duration::from_millis(last_move(&world).attempt));
+    assert!(existing_volumes(&world.state, &task)["data"] < attempt);
+    advance_to(&mut world, MovePhase::Finishing);
+    world.down("n2");
+    assert_eq!(location(&mut world, "db.1"), "n1");
+    assert!(existing_volumes(&world.state, &task)["data"] >= attempt);
+}
+
+#[test]
+fn no_slot_starts_on_a_forgotten_copy_whose_node_returns() {
+    let mut world = database();
+    world.down("n1");
+    world.settle();
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    world.node_state("n1", NodeState::Ready);
+    world.scale("db", 3);
+    assert_eq!(world.settled().spread("db")[0], 0);
+}
+
+#[test]
+fn the_kept_copy_of_a_replaced_host_is_named_and_can_be_forgotten() {
+    let mut world = database();
+    start(&mut world, "data", "n2").unwrap();
+    advance_to(&mut world, MovePhase::Completed);
+    world.settle();
+    world.remove_node("n1");
+    world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
+    world.down("n2");
+    world.settle();
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "").unwrap());
+    assert_waits(&mut world, "db.1", "volume data has an outdated copy on node n1: drop it with `swarm volume forget --node n1 data`");
+    world.commit(Actor::Operator, forget_volume(&world.state, "data", "n1").unwrap());
+    assert_eq!(location(&mut world, "db.1"), "n1");
+}
+
+#[test]
+fn a_drain_sees_an_idle_schedule_and_not_a_service_that_accepts_the_loss() {
+    let mut world = World::with_nodes(1).service_with("web", 1, both(mount("cache"), label(STICKY_LABEL, "false")));
+    let mode = ServiceMode { replicated_job: Some(ReplicatedJob::default()), ..ServiceMode::default() };
+    world.add_service("dump", mode, both(sticky("dumps"), label(schedule::SCHEDULE_LABEL, "@daily")));
+    world.commit(Actor::Operator, adopt_volume(&world.state, "dumps", world.node("n1"), "", world.now).unwrap());
+    world.settle();
+    let uses = volume_uses(&world.state, world.state.services().map(|service| &**service), Some(world.node_id("n1")));
+    assert_eq!(Vec::from_iter(uses.iter().map(|used| &used.volume)), ["dumps"]);
+}
+
+#[test]
+fn a_service_that_returns_before_its_sticky_partner_finds_their_data() {
+    for (last_label, expected) in [("true", "n3"), ("false", "n1")] {
+        let mut world = searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &["n3"]);
+        world.update("db", label(STICKY_LABEL, last_label));
+        world.settle();
+        world.remove("db");
+        assert_eq!(location(&mut world.settled().service_with("app", 1, mount("data")), "app.1"), expected);
+    }
 }
 
 fn apply_operation(world: &mut World, operation: u8, node: &str) {

@@ -24,6 +24,8 @@ pub struct Volume {
     pub copies: BTreeMap<NodeId, VolumeCopy>,
     /// Whether the operator has chosen the node. The volume then binds its users even if they are not sticky.
     pub is_pinned: bool,
+    /// The name of a user with the sticky label. It still binds the other users after its removal, because a client may create them first.
+    pub sticky_service: Option<String>,
     /// Set until the move has ended.
     pub move_id: Option<VolumeMoveId>,
 }
@@ -36,6 +38,7 @@ pub struct VolumeCopy {
     pub state: CopyState,
     /// The slots whose data this is, by the name of their service. A job has no slots here.
     pub slots: BTreeMap<String, BTreeSet<u64>>,
+    /// The record knows the outcome of each move that has copied this volume until then.
     pub recorded_at: Timestamp,
 }
 
@@ -76,6 +79,7 @@ impl Volume {
             stack: String::new(),
             copies: BTreeMap::new(),
             is_pinned: false,
+            sticky_service: None,
             move_id: None,
         }
     }

@@ -7,6 +7,7 @@ mod receipt;
 mod staging;
 
 pub use engine::{Container, Engine, EngineVolume};
+pub use receipt::last_sent_attempt;
 
 use crate::{
     archive::{ArchiveStream, read_archive, write_archive},

@@ -3,7 +3,7 @@
 use super::engine::EngineVolume;
 use crate::{error::Result, tree::Fingerprint};
 use serde::{Deserialize, Serialize};
-use std::fs;
+use std::{fs, path::Path};
 use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 
 const FILE_NAME: &str = "swarm-move";
@@ -14,6 +14,12 @@ pub(super) struct Receipt {
     /// `None` on the source.
     pub(super) received_from: Option<String>,
     pub(super) fingerprint: Fingerprint,
+}
+
+/// Returns the attempt of the volume's last move, if this node was its source. That move may have failed after its final pass.
+pub fn last_sent_attempt(mountpoint: &Path) -> Result<Option<u64>> {
+    let receipt = Receipt::read(&EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() })?;
+    Ok(receipt.filter(|receipt| receipt.received_from.is_none()).map(|receipt| receipt.attempt))
 }
 
 impl Receipt {

@@ -155,6 +155,7 @@ fn a_move_replaces_only_an_unchanged_kept_copy() {
     assert_refused(copy(&second, &first, final_pass(3)), "another volume data exists");
     assert_refused(copy(&second, &first, back(1)), "another volume data exists");
     copy(&second, &first, back(4)).unwrap();
+    assert_eq!([&first, &second].map(|node| crate::last_sent_attempt(&node.data())), [Ok(None), Ok(Some(4))]);
     assert_eq!(first.shell("ls"), b"b\n");
     second.shell("echo 2 >>b");
     assert_refused(copy(&first, &second, back(5)), "has changed since the last move");

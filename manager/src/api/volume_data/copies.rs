@@ -14,7 +14,7 @@ use crate::{
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_planner::volume_users;
+use swarm_planner::{volume_users, volume_uses};
 use swarm_protocol::Subject;
 use swarm_state::{Change, CopyState, Node, Object, State, Volume, VolumeCopy};
 use swarm_types::access::AuditRecord;
@@ -34,6 +34,7 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     };
     check_name(name)?;
     require_unused(&view.state)?;
+    require_not_awaited(&view.state, name, node)?;
     let find_record = |state: &State| state.volumes().named(name).filter(|record| record.copies.contains_key(&node.id())).cloned();
     if find_record(&view.state).is_none() {
         let volumes = list_volumes(streams(context)?, node.id(), "", false).await?;
@@ -54,6 +55,17 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     commit(context, request, plan).await
 }
 
+/// A slot that waits for the node would start on an empty volume at once.
+fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
+    let uses = volume_uses(state, state.services().map(|service| &**service), Some(node.id()));
+    let Some(used) = uses.iter().find(|used| used.sticky && used.volume == name) else { return Ok(()) };
+    Err(VolumeError::Refused(format!(
+        "volume {name} on node {node} has the current data of {}: to give it up, run `swarm volume forget --node {node} {name}` first",
+        used.slot_name(),
+        node = used.node
+    )))
+}
+
 /// A volume without a record has no other write that the audit log could show.
 fn plan_audit_record(state: &State, request: &ApiRequest, detail: &str) -> WritePlan<()> {
     let is_on = state.cluster().is_some_and(|cluster| audit::is_on(cluster, request.subject == Subject::Local));
@@ -72,7 +84,8 @@ pub(in crate::api) async fn record_import(context: &Context, request: &ApiReques
         let stored = view.state.volumes().named(name);
         let mut record = stored.map_or_else(|| Volume::new(name), |record| (**record).clone());
         record.is_pinned = true;
-        record.copies.entry(node.id()).or_insert_with(|| VolumeCopy::new(node, CopyState::InUse, crate::now())).state = CopyState::InUse;
+        let slots = record.copies.remove(&node.id()).map(|copy| copy.slots).unwrap_or_default();
+        record.copies.insert(node.id(), VolumeCopy { slots, ..VolumeCopy::new(node, CopyState::InUse, crate::now()) });
         let object = Object::Volume(Arc::new(record));
         let change = if stored.is_some() { Change::update(object) } else { Change::create(object) };
         Ok(WritePlan {

@@ -17,7 +17,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         stack: None,
         host_settings: Default::default(),
         restriction: None,
-        existing_volumes: Vec::new(),
+        existing_volumes: [].into(),
         task_id,
         node_id: NodeId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),
