@@ -20,4 +20,4 @@ mod tests;
 
 pub use error::VolumeError;
 pub use messages::{CHUNK_BYTES, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, STREAM_PATH, check_name};
-pub use node::{Container, Engine, EngineVolume, NodeVolumes, last_sent_attempt};
+pub use node::{Container, Engine, EngineVolume, NodeVolumes, last_sent_attempt, unfinished_import};

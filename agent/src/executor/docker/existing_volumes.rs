@@ -1,9 +1,10 @@
-//! Keeps a task from starting on a volume that has vanished or is outdated.
+//! Keeps a task from starting on a volume that is missing, unfilled or outdated.
 
 use super::client::{EngineClient, status_of};
 use crate::{blocking::run_blocking, executor::ExecutorError};
 use std::{collections::BTreeMap, path::Path};
 use swarm_types::Timestamp;
+use swarm_volumes::{VolumeError, last_sent_attempt, unfinished_import};
 
 pub(super) async fn require_volumes(client: &EngineClient, volumes: &BTreeMap<String, Timestamp>) -> Result<(), ExecutorError> {
     for (name, recorded_at) in volumes {
@@ -15,19 +16,27 @@ pub(super) async fn require_volumes(client: &EngineClient, volumes: &BTreeMap<St
             )),
             _ => client.classify_error(&engine, error),
         })?;
-        if volume.driver != "local" {
-            continue;
-        }
-        let attempt = run_blocking(move || swarm_volumes::last_sent_attempt(Path::new(&volume.mountpoint))).await;
-        let attempt =
-            attempt.map_err(|error| ExecutorError::Rejected(format!("could not read the last move of volume {name}: {error}")))?;
-        // An attempt is the start of its move in milliseconds.
-        if attempt.is_some_and(|attempt| u128::from(attempt) > recorded_at.since(Timestamp::default()).as_millis()) {
-            return Err(ExecutorError::Rejected(format!(
-                "volume {name} was moved from this node after the backup of the swarm: \
-                 name the node with the current data in `swarm volume adopt {name} NODE`"
-            )));
+        if volume.driver == "local" {
+            let recorded_at = *recorded_at;
+            let found = run_blocking(move || find_obstacle(&volume.name, Path::new(&volume.mountpoint), recorded_at)).await;
+            if let Some(reason) = found.unwrap_or_else(|error| Some(format!("could not check volume {name}: {error}"))) {
+                return Err(ExecutorError::Rejected(reason));
+            }
         }
     }
     Ok(())
+}
+
+fn find_obstacle(name: &str, mountpoint: &Path, recorded_at: Timestamp) -> Result<Option<String>, VolumeError> {
+    if let Some(staging) = unfinished_import(name, mountpoint)? {
+        return Ok(Some(format!("volume {name} has an unfinished import: wait for it, repeat it, or remove volume {staging}")));
+    }
+    // An attempt is the start of its move in milliseconds.
+    let is_unknown = |attempt| u128::from(attempt) > recorded_at.since(Timestamp::default()).as_millis();
+    Ok(last_sent_attempt(mountpoint)?.is_some_and(is_unknown).then(|| {
+        format!(
+            "volume {name} was moved from this node after the backup of the swarm: \
+             name the node with the current data in `swarm volume adopt {name} NODE`"
+        )
+    }))
 }

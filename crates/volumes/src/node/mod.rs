@@ -8,6 +8,7 @@ mod staging;
 
 pub use engine::{Container, Engine, EngineVolume};
 pub use receipt::last_sent_attempt;
+pub use staging::unfinished_import;
 
 use crate::{
     archive::{ArchiveStream, read_archive, write_archive},

@@ -9,7 +9,7 @@ use crate::{
 use std::{
     fs::{self, File, Permissions},
     os::unix::fs::PermissionsExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 use swarm_files::{ignore_not_found, sync_dir};
@@ -18,6 +18,14 @@ use swarm_files::{ignore_not_found, sync_dir};
 const LABEL_DESTINATION: &str = "com.docker.swarm.incoming-volume";
 /// No move has this number.
 pub(super) const IMPORT_ATTEMPT: u64 = 0;
+const TREE_NAME: &str = "tree";
+
+/// Returns the name of the staging volume, if an import has yet to install its files at `mountpoint`. The volume is empty until then.
+pub fn unfinished_import(volume: &str, mountpoint: &Path) -> Result<Option<String>> {
+    let name = Staging::name(volume, IMPORT_ATTEMPT);
+    let Some((directory, data)) = mountpoint.parent().zip(mountpoint.file_name()) else { return Ok(None) };
+    Ok(directory.with_file_name(&name).join(data).join(TREE_NAME).try_exists()?.then_some(name))
+}
 
 pub(super) struct Staging {
     name: String,
@@ -45,7 +53,7 @@ impl Staging {
         let root = created.mountpoint;
         let handle = File::open(&root).map_err(|error| refused(format!("the agent cannot open {}: {error}", root.display())))?;
         handle.set_permissions(Permissions::from_mode(0o700))?;
-        Ok(Self { name, tree: root.join("tree"), root, handle })
+        Ok(Self { name, tree: root.join(TREE_NAME), root, handle })
     }
 
     /// Postpones the removal of an abandoned staging volume.

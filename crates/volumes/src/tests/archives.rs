@@ -67,3 +67,20 @@ fn an_import_needs_an_empty_and_unused_volume() {
     node.set_user(true, false);
     import(&node, &archive).unwrap();
 }
+
+#[test]
+fn an_import_is_unfinished_until_its_files_are_installed() {
+    let node = Node::new();
+    let is_unfinished = || crate::unfinished_import(NAME, &node.data()).unwrap().is_some();
+    let mut observed = Vec::new();
+    let imported = node.call(Request::Import { volume: NAME.into(), labels: Labels::new() }, |mut stream| {
+        stream.receive().unwrap();
+        stream.send(Message::Archive(vec![0; 1024])).unwrap();
+        for message in [Message::Archive(Vec::new()), Message::Install] {
+            stream.send(message).unwrap();
+            stream.receive().unwrap();
+            observed.push(is_unfinished());
+        }
+    });
+    assert_eq!((imported, observed), (Ok(()), vec![true, false]));
+}
