@@ -46,6 +46,8 @@ pub(crate) struct RunningManager {
 #[derive(Clone)]
 pub(crate) struct ManagerSetup {
     pub(crate) has_autoscaler: bool,
+    /// The first value of the setting. The API cannot change it, because the simulated cluster has no CA.
+    pub(crate) host_access: Option<bool>,
     pub(crate) host_index: usize,
     pub(crate) raft_id: u64,
     /// The state in which the node's certificate was issued.
@@ -190,8 +192,11 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
         let store = raft.store();
         store.leadership().wait_for(Leadership::is_own).await.expect("consensus");
         if store.state().cluster().is_none() {
-            let batch =
-                Batch { by: Actor::Operator, guards: vec![], changes: first_objects(setup.host_index, setup.raft_id, &own, others) };
+            let batch = Batch {
+                by: Actor::Operator,
+                guards: vec![],
+                changes: first_objects(setup.host_index, setup.raft_id, &own, others, setup.host_access),
+            };
             store.propose(batch).await.expect("the cluster is stored");
         }
     } else {
@@ -221,14 +226,14 @@ async fn wait_until_removed(raft: RaftNode) {
     }
 }
 
-fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Role)]) -> Vec<Change> {
+fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Role)], host_access: Option<bool>) -> Vec<Change> {
     let now = Timestamp::from_system(SystemTime::now());
     let api = Swarm {
         id: cluster_id(),
         version: Version::default(),
         created_at: now,
         updated_at: now,
-        spec: swarm_types::validate::complete_swarm(SwarmSpec::default()),
+        spec: swarm_types::validate::complete_swarm(SwarmSpec { host_access, ..SwarmSpec::default() }),
         tls_info: TlsInfo::default(),
         root_rotation_in_progress: false,
         data_path_port: 4789,

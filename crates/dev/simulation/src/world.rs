@@ -130,6 +130,8 @@ impl World {
         let intruder = Intruder { net: net.clone(), is_believed };
         let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
         hosts.iter_mut().for_each(|host| host.manager_setup.has_autoscaler = seed % AUTOSCALER_EVERY == 57);
+        let has_gpus = seed % GPUS_EVERY == 100;
+        hosts[0].manager_setup.host_access = has_gpus.then_some(true);
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
@@ -140,7 +142,7 @@ impl World {
             clients: Process::default(),
             clients_stop: Arc::default(),
             intruder: (is_believed || seed.is_multiple_of(3)).then(|| (Process::default(), intruder)),
-            has_gpus: seed % GPUS_EVERY == 100,
+            has_gpus,
             has_networks: seed % 2 == 1,
             sync_ms_max: if seed.is_multiple_of(SLOW_DISKS_EVERY) { SLOW_SYNC_MS } else { GOOD_SYNC_MS },
             now: Duration::ZERO,
@@ -522,6 +524,7 @@ impl Host {
             joined: Arc::default(),
             removed: Arc::default(),
             has_autoscaler: false,
+            host_access: None,
             volumes: None,
         };
         let agent_setup = agent::AgentSetup {

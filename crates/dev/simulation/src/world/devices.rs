@@ -4,14 +4,14 @@
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{client, net::Connector, topology::addr};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::State;
 use swarm_types::{TaskState, host_access::held_devices};
 
 /// The name, the replicas, and a label. Each node has one GPU, and each label names it in another way.
 const SERVICES: [(&str, usize, &str, &str); 3] =
-    [("count", NODES - 2, "swarm.gpus", "1"), ("all", 1, "swarm.gpus", "all"), ("index", 1, "swarm.device", "sim/gpu=0")];
+    [("gpu-count", NODES - 2, "swarm.gpus", "1"), ("gpu-all", 1, "swarm.gpus", "all"), ("gpu-index", 1, "swarm.device", "sim/gpu=0")];
 const FAULTS_PER_UPDATE: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -65,10 +65,6 @@ fn count_updated(state: &State, name: &str, round: u64) -> usize {
 /// Returns `None` if a request has failed. A repetition skips what is stored.
 async fn submit(connector: &Connector, round: u64) -> Option<()> {
     let to = addr(rand::random_range(0..NODES));
-    let (200, mut swarm) = client::call(connector, &to, "GET", "/swarm", None).await? else { return None };
-    if std::mem::replace(&mut swarm["Spec"]["HostAccess"], json!(true)) != true {
-        post(connector, &to, format!("/swarm/update?version={}", swarm["Version"]["Index"]), swarm["Spec"].take()).await?;
-    }
     for (name, replicas, label, value) in SERVICES {
         let spec = json!({
             "Name": name,
@@ -82,11 +78,7 @@ async fn submit(connector: &Connector, round: u64) -> Option<()> {
             (200, stored) => format!("/services/{name}/update?version={}", stored["Version"]["Index"]),
             _ => "/services/create".to_owned(),
         };
-        post(connector, &to, path, spec).await?;
+        let (200 | 201, _) = client::call(connector, &to, "POST", &path, Some(spec)).await? else { return None };
     }
     Some(())
-}
-
-async fn post(connector: &Connector, to: &str, path: String, body: Value) -> Option<()> {
-    matches!(client::call(connector, to, "POST", &path, Some(body)).await?, (200 | 201, _)).then_some(())
 }

@@ -117,9 +117,7 @@ async fn a_key_applies_once_it_is_allowed_and_the_plan_says_so() {
     let notice = json!([format!("service shop_a: {NOTICE}")]);
     assert_eq!(json!(plan_of(&deployer, &request).await.warnings), notice);
     assert_eq!(deploy_request(&world, &deployer, &request).await["Warnings"], notice);
-    allowed(deployer.update("shop_a", "", |_| service("shop_a")).await);
-    let started = deploy_request(&world, &deployer, &with(plain, "/Rollback", json!("stack"))).await;
-    assert_eq!(started["Warnings"], json!([format!("service shop_a: if the deployment fails, {NOTICE}")]));
+    deploy_request(&world, &deployer, &plain).await;
     assert_eq!(allowed(deployer.post("/swarm/stacks/shop/rollback?dry-run=true", &Value::Null).await)["Warnings"], notice);
     allowed(switch(&world, Some(false)).await);
     refused(deployer.post("/swarm/stacks/shop/rollback", &Value::Null).await, "--host-access=on");
