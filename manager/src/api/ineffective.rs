@@ -6,7 +6,10 @@ use swarm_planner::{PREFERENCES_MAX, is_spread_descriptor, unresolved_affinities
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU,
-    OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec, host_access::HostOption, validate::complete_swarm,
+    OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec,
+    autoscale::{AUTOSCALE_LABEL, is_external_switch},
+    host_access::HostOption,
+    validate::complete_swarm,
 };
 
 /// The first Docker Engine that knows the start interval of a health check.
@@ -92,7 +95,10 @@ fn label_warnings(labels: &Labels) -> impl Iterator<Item = String> {
     let others = labels.keys().filter(|name| Extensions::label_names().all(|own| own != *name));
     let near_misses = others.filter_map(|name| Some(format!("the label {name} has no effect; did you mean {}?", similar_label(name)?)));
     let (_, malformed) = Extensions::parse(labels);
-    near_misses.chain(malformed.into_iter().map(|error| format!("{error}; the label has no effect")))
+    let switch = labels.get(AUTOSCALE_LABEL).filter(|value| is_external_switch(value));
+    let external =
+        switch.map(|value| format!("{AUTOSCALE_LABEL}={value} affects only other tools; Swarm needs a value such as max=10,cpu=70%"));
+    near_misses.chain(external).chain(malformed.into_iter().map(|error| format!("{error}; the label has no effect")))
 }
 
 fn similar_label(name: &str) -> Option<&'static str> {

@@ -18,7 +18,7 @@ const ATTEMPTS_MAX = 5;
 
 /** The autoscaler may change the count at any time, and an update keeps it. */
 function omitAutoscaledCount(this: { Labels?: Labels }, key: string, value: unknown) {
-  return key === "Mode" && this.Labels?.[AUTOSCALE_LABEL] ? undefined : value;
+  return key === "Mode" && this.Labels?.[AUTOSCALE_LABEL]?.includes("=") ? undefined : value;
 }
 
 /** Stores an edited spec, unless another client has changed the one that the user saw. */

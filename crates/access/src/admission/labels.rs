@@ -5,7 +5,7 @@ use swarm_routing::{RouteAdmission, is_label_granted};
 use swarm_types::{
     CERTIFICATE_LABEL, Labels, PIN_LABEL, RELOAD_LABEL, STACK_LABEL,
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
-    autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL},
+    autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, is_external_switch},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     host_access::HostOption,
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
@@ -44,7 +44,8 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
             (swarm_types::volumes::STICKY_LABEL, LabelOwner::Service) => {}
-            (AUTOSCALE_LABEL | AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
+            (AUTOSCALE_LABEL, LabelOwner::Service) if !is_external_switch(value) => {}
+            (AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
             // Their names resolve only within the stack.
             (WITH_LABEL | NEVER_WITH_LABEL, LabelOwner::Service) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}

@@ -219,6 +219,12 @@ pub struct AutoscaleStatus {
     pub decisions: Vec<ScalingDecision>,
 }
 
+/// Whether this value of [`AUTOSCALE_LABEL`] is the switch of an autoscaler for Docker Swarm, which uses the same name.
+#[must_use]
+pub fn is_external_switch(value: &str) -> bool {
+    ["true", "false"].iter().any(|switch| value.eq_ignore_ascii_case(switch))
+}
+
 /// Explains why a client's count has no effect.
 #[must_use]
 pub fn explain_ignored_count(replicas: u64) -> String {

@@ -4,12 +4,12 @@ use swarm_planner::{autoscaled_count, replicas};
 use swarm_state::Service;
 use swarm_types::{
     ServiceSpec,
-    autoscale::{AUTOSCALE_LABEL, AutoscaleError, AutoscalePolicy, Metric, explain_ignored_count},
+    autoscale::{AUTOSCALE_LABEL, AutoscaleError, AutoscalePolicy, Metric, explain_ignored_count, is_external_switch},
 };
 
 /// Checks a spec that has the default limits of its stack. A stored label that never had an effect passes.
 pub(super) fn check_spec(spec: &ServiceSpec, existing: Option<&Service>) -> Result<(), AutoscaleError> {
-    let Some(text) = spec.labels.get(AUTOSCALE_LABEL) else { return Ok(()) };
+    let Some(text) = spec.labels.get(AUTOSCALE_LABEL).filter(|text| !is_external_switch(text)) else { return Ok(()) };
     let mut stored = existing.into_iter().flat_map(|service| service.previous.iter().chain([&service.current]));
     if stored.any(|stored| stored.spec.labels.get(AUTOSCALE_LABEL) == Some(text) && AutoscalePolicy::of(&stored.spec).is_none()) {
         return Ok(());

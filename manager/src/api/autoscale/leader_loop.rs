@@ -15,7 +15,7 @@ use swarm_planner::{Autoscaler, UsageSample};
 use swarm_state::{Service, State};
 use swarm_types::{
     ServiceId, Version,
-    autoscale::{AUTOSCALE_LABEL, AutoscaleStatus, ScalingDecision},
+    autoscale::{AutoscalePolicy, AutoscaleStatus, ScalingDecision},
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -62,7 +62,7 @@ async fn scale_while_leader(Context { store, autoscaling, .. }: &Context, link: 
 
 fn autoscaled_services(state: &State) -> impl Iterator<Item = ServiceId> {
     let may_write = epochs::superseded(state).is_none();
-    state.services().filter(move |service| may_write && service.current.spec.labels.contains_key(AUTOSCALE_LABEL)).map(|service| service.id)
+    state.services().filter(move |service| may_write && AutoscalePolicy::of(&service.current.spec).is_some()).map(|service| service.id)
 }
 
 #[derive(Default)]

@@ -51,12 +51,20 @@ async fn apply_load(world: &World, requests: u32) -> String {
 }
 
 #[tokio::test]
+async fn the_switch_of_another_autoscaler_is_only_a_label() {
+    let (world, _) = shop().await;
+    let created = allowed(world.post("/services/create", &with(service("shop_web"), LABEL, json!("true"))).await);
+    assert!(created["Warnings"].to_string().contains("affects only other tools"), "{created}");
+    assert_eq!(allowed(world.get("/swarm/services/shop_web/autoscale").await), Value::Null);
+}
+
+#[tokio::test]
 async fn a_label_that_cannot_work_is_refused() {
     let (world, deployer) = shop().await;
     let limited = with(service("shop_web"), "/TaskTemplate/Resources/Limits/NanoCPUs", json!(1_000_000_000));
     let job = with(service("shop_web"), "/Mode", json!({"ReplicatedJob": {}}));
     for (spec, value, error) in [
-        (&limited, "true", "unknown option \"true\""),
+        (&limited, "fast", "unknown option \"fast\""),
         (&limited, "max=3", "it needs max and one of"),
         (&limited, "max=3,max=4", "max is set twice"),
         (&limited, "min=0", "a count from 1"),
