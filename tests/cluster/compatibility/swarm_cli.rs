@@ -58,14 +58,14 @@ pub(crate) fn host_commands(cluster: &Cluster, host: u8) -> Result<()> {
     let container = ["run", "--name", "writer", "--network", "none", "--volume", "data:/data", BUSYBOX, "sh", "-c", "echo 1234 >/data/x"];
     cluster.docker(host, &container)?.ok()?;
     for line in [
-        "volume ls --filter label=a",
+        "volume ls --local --filter label=a",
         "volume inspect --format {{.Options.type}} spare",
         "inspect --format {{.Labels.a}} data",
         "inspect --format {{.ID}}{{.State.Status}} writer",
         &format!("inspect --format {{{{.Id}}}} {BUSYBOX}"),
     ] {
         let ours = run(line)?.ok()?;
-        let dockers = cluster.docker(host, &line.split(' ').collect::<Vec<_>>())?.ok()?;
+        let dockers = cluster.docker(host, &line.split(' ').filter(|word| *word != "--local").collect::<Vec<_>>())?.ok()?;
         ensure!(ours == dockers, "{line}: {ours:?}, but docker prints {dockers:?}");
     }
     // The engine omits volumes that have mount options.
