@@ -40,12 +40,12 @@ pub(super) fn postgres_keeps_every_committed_row(cluster: &Cluster) -> Result<()
     killed?;
     cluster.agent(first).start_again()?;
     kill_leader(cluster)?;
-    cluster.until("the end of the move", LONG_TIMEOUT, || {
-        let moves = cluster.query(&Request::get("/swarm/volume-moves"))?;
-        let mut own = moves.as_array().into_iter().flatten().filter(|status| status["Volumes"][0] == "ledger_data");
-        ensure!(own.all(|status| status["Phase"] == "completed"), "{moves}");
-        Ok(())
-    })?;
+    // The move continues, unless the agent was away for so long that its node went down. Neither outcome may lose a row.
+    if let Some(error) = wait_for_moves(cluster)? {
+        ensure!(error.ends_with("is down"), "the move failed: {error}");
+        expect_all_rows(cluster, second)?;
+        stack.swarm(&format!("volume move ledger_data {first_name}"))?.ok()?;
+    }
     expect_all_rows(cluster, first)?;
 
     stack.swarm(&format!("volume rm --node {first_name} ledger_data"))?.fails_with("service ledger_db uses")?;
@@ -60,6 +60,17 @@ fn kill_target_during_move(cluster: &Cluster, stack: &TestStack<'_>, target: u8)
     let find_files = format!("ls '{}'/volumes/incoming.*/_data/contents/*", cluster.host(target).docker_data().display());
     cluster.until("the first copied file", LONG_TIMEOUT, || cluster.host(target).sh(&find_files)?.ok())?;
     cluster.agent(target).kill()
+}
+
+/// Returns the error of a move that failed.
+fn wait_for_moves(cluster: &Cluster) -> Result<Option<String>> {
+    cluster.until("the end of the move", LONG_TIMEOUT, || {
+        let moves = cluster.query(&Request::get("/swarm/volume-moves"))?;
+        let mut own = moves.as_array().into_iter().flatten().filter(|status| status["Volumes"][0] == "ledger_data");
+        let Some(other) = own.find(|status| status["Phase"] != "completed") else { return Ok(None) };
+        ensure!(other["Phase"] == "failed", "{moves}");
+        Ok(other["Error"].as_str().map(str::to_owned))
+    })
 }
 
 /// Waits for the database. Returns its host and the rows.

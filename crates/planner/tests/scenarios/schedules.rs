@@ -301,7 +301,7 @@ fn disturb(world: &mut World, operation: u8, amount: u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(crate::random::cases(48))]
 
     #[test]
     fn no_occurrence_gets_two_runs(
