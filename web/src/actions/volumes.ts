@@ -58,8 +58,8 @@ export function removeKeptCopy({ Name, Node }: VolumeRow): Action {
     verb: "Remove",
     isDestructive: true,
     preview: () => ({
-      effect: "This deletes the data from before the move. The moved volume stays.",
-      warning: "A removed copy cannot come back.",
+      effect: "This deletes the files that the node had when the volume moved or was forgotten.",
+      warning: "It cannot come back. After a forget or a restore, no other node may have these files.",
       command: command("volume rm --node", Node.Name, Name),
       async apply() {
         const { Rows } = await fetchSummary("volumes", { node: Node.ID, search: Name, limit: 200 });
