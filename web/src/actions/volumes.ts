@@ -59,7 +59,7 @@ export function removeKeptCopy({ Name, Node }: VolumeRow): Action {
     isDestructive: true,
     preview: () => ({
       effect: "This deletes the files that the node had when the volume moved or was forgotten.",
-      warning: "It cannot come back. After a forget or a restore, no other node may have these files.",
+      warning: "It cannot come back. After a forget or a restore, this may be the only copy of the data.",
       command: command("volume rm --node", Node.Name, Name),
       async apply() {
         const { Rows } = await fetchSummary("volumes", { node: Node.ID, search: Name, limit: 200 });
