@@ -22,18 +22,21 @@ mod request_drain;
 mod sidecars;
 mod start_gate;
 mod step;
+mod task_entry;
 mod task_worker;
 mod watcher;
 
 pub use crate::executor::NodeContext;
 pub use record_store::RecordStoreError;
 
-use crate::executor::{ContainerId, Executor, ExecutorError, RunningStatus};
+pub(crate) use task_entry::RunningTask;
+
+use crate::executor::{ContainerId, Executor, ExecutorError};
 use crate::network::{MemberConfig, NetworkConfig};
 use reconciler::{Reconciler, Request};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use swarm_protocol::{Assignment, AssignmentError, Generation, StatusReport};
-use swarm_types::{NodeId, SharedSpec, TaskId};
+use swarm_types::{NodeId, TaskId};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Further callers wait.
@@ -70,15 +73,6 @@ pub enum AssignError {
     Refused(#[from] AssignmentError),
     #[error("the worker has stopped")]
     Stopped,
-}
-
-/// A task whose container ran at its last inspection. Its health check may not have passed yet.
-pub(crate) struct RunningTask {
-    pub(crate) id: TaskId,
-    pub(crate) spec: Arc<SharedSpec>,
-    pub(crate) slot: u64,
-    pub(crate) container: ContainerId,
-    pub(crate) status: RunningStatus,
 }
 
 /// The worker stops when the last handle is dropped. Containers keep running.

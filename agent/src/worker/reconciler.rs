@@ -8,12 +8,11 @@ use super::{
     record_store::RecordStore,
     sidecars::GroupRole,
     step::{Observation, TaskGoal, must_stay_stopped},
+    task_entry::{Reporting, TaskEntry},
     watcher::{EngineUpdate, watch_engine},
 };
 use crate::error_chain::chain;
-use crate::executor::{
-    ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, RunningStatus, stop_and_remove,
-};
+use crate::executor::{ContainerEvent, ContainerEventKind, ContainerId, Executor, ListedContainer, NodeContext, stop_and_remove};
 use crate::network::{MemberConfig, NetworkConfig};
 use futures_util::future::OptionFuture;
 use std::{
@@ -52,49 +51,6 @@ pub(super) enum Request {
     RunningTasks(oneshot::Sender<Vec<RunningTask>>),
     Clear(oneshot::Sender<Result<(), WorkerError>>),
     Shutdown(oneshot::Sender<()>),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reporting {
-    /// The status waits for [`INTERIM_STATUS_DELAY`].
-    Delayed,
-    Due,
-    Acknowledged,
-}
-
-struct TaskEntry {
-    directives: watch::Sender<Directive>,
-    running_tx: watch::Sender<Option<RunningStatus>>,
-    record: TaskRecord,
-    template: Template,
-    reporting: Reporting,
-    actor: Option<LoopId>,
-}
-
-impl TaskEntry {
-    fn goal(&self) -> TaskGoal {
-        self.directives.borrow().goal
-    }
-
-    /// Whether the task is on its way to its goal, without an error. No decision of the planner waits for such a status.
-    fn has_interim_status(&self) -> bool {
-        let target = if self.goal() == TaskGoal::Ready { TaskState::Ready } else { TaskState::Running };
-        self.record.status.state < target && self.record.status.err.is_empty()
-    }
-
-    fn running_task(&self) -> Option<RunningTask> {
-        let (task, spec) = self.template.as_ref().filter(|_| !self.record.status.state.is_terminal())?;
-        let container = self.record.container.clone()?;
-        let status = self.running_tx.borrow().clone()?;
-        Some(RunningTask { id: task.id, spec: Arc::clone(spec), slot: task.slot, container, status })
-    }
-
-    fn wake(&self, reported_exit_code: Option<i64>) {
-        self.directives.send_modify(|directive| {
-            directive.change_count += 1;
-            directive.reported_exit_code = reported_exit_code.or(directive.reported_exit_code);
-        });
-    }
 }
 
 pub(super) struct Reconciler {
