@@ -42,7 +42,6 @@ age age
 jq jq
 socat socat
 ssh openssh-client
-dropbear dropbear-bin
 pebble pebble
 zstd zstd
 "

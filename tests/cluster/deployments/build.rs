@@ -87,27 +87,12 @@ pub(super) fn the_context_equals_that_of_the_docker_cli(cluster: &Cluster) -> Re
     Ok(())
 }
 
-/// Runs a command with an SSH server on the host. Both ends find their files through a private `/etc/passwd`.
-const WITH_SSH: &str = r#"
-echo "root:x:0:0::$PWD/home:/bin/sh" >passwd; mount --bind passwd /etc/passwd
-mkdir -m 700 home home/.ssh
-ssh-keygen -q -t ed25519 -N '' -f home/.ssh/id_ed25519
-dropbearkey -t ed25519 -f host-key
-printf 'PATH="%s" DOCKER_HOST="%s" exec sh -c "$SSH_ORIGINAL_COMMAND"' "$PATH" "$DOCKER_HOST" >home/login.sh
-echo "command=\"sh login.sh\" $(cat home/.ssh/id_ed25519.pub)" >home/.ssh/authorized_keys
-echo 'StrictHostKeyChecking no' >home/.ssh/config
-chmod 600 home/.ssh/*
-dropbear -s -r "$PWD/host-key" -p 127.0.0.1:22 -P "$PWD/pid" </dev/null >/dev/null 2>&1
-trap 'kill $(cat pid)' EXIT
-DOCKER_HOST= "$@"
-"#;
-
 pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "afar")?;
     let build = format!("{{context: source, dockerfile_inline: \"FROM {SLEEP}\\nCOPY version /\"}}");
     let deploy = "{placement: {constraints: [node.hostname==h2]}, update_config: {monitor: 1ms}}";
     stack.write("stack.yml", &format!("services: {{app: {{build: {build}, deploy: {deploy}}}}}"))?;
-    stack.write("with-ssh.sh", WITH_SSH)?;
+    cluster.start_sshd()?;
     swarm_stdout(cluster, "update --api=on")?;
     let host = cluster.host(1);
     cluster.until("the API port", TIMEOUT, || host.connect((host.ip(), 2376), TIMEOUT))?;
@@ -119,7 +104,7 @@ pub(super) fn only_admins_build_from_afar(cluster: &Cluster) -> Result<()> {
         for user in afar-root afar-owner; do $DOCKER context import $user $user.tar; done";
     sh(&stack, prepare)?.ok()?;
     let deploy = |context: &str| format!("swarm --context {context} stack deploy --build --detach -c stack.yml afar");
-    sh(&stack, &format!("unshare --mount sh -e with-ssh.sh {}", deploy("afar-ssh")))?.ok()?;
+    sh(&stack, &format!("DOCKER_HOST= {}", deploy("afar-ssh")))?.ok()?;
     wait_for_version(cluster, "afar_app", 1, 1)?;
 
     stack.write("source/version", "2")?;

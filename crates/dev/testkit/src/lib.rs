@@ -23,6 +23,7 @@ mod http;
 mod images;
 mod output;
 mod process;
+mod ssh;
 mod switch;
 mod testbed;
 mod wait;
