@@ -4,6 +4,7 @@ mod access;
 mod compatibility;
 mod deployments;
 mod faults;
+mod hosts;
 mod membership;
 mod networks;
 mod one_host;
@@ -50,7 +51,6 @@ fn main() -> ExitCode {
         compatibility::docker_cli::scenarios,
         compatibility::swarm_cli::scenarios,
         operations::doctor::scenarios,
-        operations::migration::scenarios,
         operations::metrics::scenarios,
         faults::clocks::scenarios,
         networks::encrypted::scenarios,

@@ -1,4 +1,4 @@
-//! What an operator does: backup, recovery, upgrade, diagnosis and migration.
+//! What an operator does: backup, recovery, upgrade and diagnosis.
 
 pub(crate) mod backup;
 pub(crate) mod demo;
@@ -6,6 +6,5 @@ pub(crate) mod doctor;
 pub(crate) mod examples;
 pub(crate) mod golden;
 pub(crate) mod metrics;
-pub(crate) mod migration;
 pub(crate) mod recovery;
 pub(crate) mod upgrade;

@@ -1,0 +1,1 @@
+//! Commands that reach the hosts over SSH.
