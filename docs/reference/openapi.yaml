@@ -1281,6 +1281,7 @@ paths:
         - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
         - {name: node, in: query, description: "The node that has the data.", schema: {type: string}}
         - {name: from, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
+        - {name: slot, in: query, description: "Binds only this slot, such as `db.2`, and ignores `from`.", schema: {type: string}}
       responses:
         "200": {description: "The slots run on that node."}
         "400": {$ref: "#/components/responses/Error"}

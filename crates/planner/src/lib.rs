@@ -86,7 +86,7 @@ pub use spec_diff::is_up_to_date;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
 pub use template::PREFERENCES_MAX;
 pub use volume_moves::{cancel_move, end_copy_pass, start_move};
-pub use volumes::commands::{VolumeError, adopt_volume, forget_volume};
+pub use volumes::commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
 pub use volumes::mounts::{is_sticky, volume_users};
 pub use volumes::queries::{
     UnresolvedVolume, awaits_volumes, check_sticky_spec, existing_volumes, move_status, volume_uses, volume_warning,

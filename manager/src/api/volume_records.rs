@@ -9,7 +9,7 @@ use super::{
 };
 use http::StatusCode;
 use swarm_access::View;
-use swarm_planner::{adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
+use swarm_planner::{VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
 use swarm_state::Node;
 
 pub(super) fn list_uses(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -60,12 +60,24 @@ pub(super) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
 
 pub(super) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
-        let node = optional_node(view, request.query.get("node"))?.ok_or(swarm_planner::VolumeError::NoNode)?;
-        let changes = adopt_volume(&view.state, &request.target, node, request.query.get("from"), crate::now())?;
+        let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
+        let changes = match request.query.get("slot") {
+            "" => adopt_volume(&view.state, &request.target, node, request.query.get("from"), crate::now())?,
+            slot => {
+                let (service, slot) = parse_slot(slot).ok_or(VolumeError::MalformedSlot)?;
+                adopt_slot_volume(&view.state, &request.target, node, service, slot, crate::now())?
+            }
+        };
         Ok(WritePlan { detail: node.api.description.hostname.clone(), ..WritePlan::new(changes, ()) })
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
+}
+
+fn parse_slot(text: &str) -> Option<(&str, u64)> {
+    let (service, slot) = text.rsplit_once('.')?;
+    swarm_types::validate::check_service_name(service).ok()?;
+    Some((service, slot.parse().ok().filter(|slot| *slot > 0)?))
 }
 
 fn optional_node<'a>(view: &'a View, name: &str) -> Result<Option<&'a Node>, ApiError> {

@@ -2,7 +2,7 @@
 
 use super::{
     mounts::{hostname, volume_users},
-    records::VolumeRecords,
+    records::{VolumeRecords, release_slot},
 };
 use crate::predicates::{is_desired, is_on_node};
 use swarm_state::{Change, CopyState, Node, State, Task, Volume, VolumeCopy};
@@ -28,6 +28,8 @@ pub enum VolumeError {
     Occupied { volume: String, node: String },
     #[error("the request names no node")]
     NoNode,
+    #[error("the slot must have the form SERVICE.NUMBER")]
+    MalformedSlot,
     #[error("node {0} is not ready")]
     NotReady(String),
     #[error("node {0} does not accept tasks")]
@@ -84,6 +86,30 @@ pub fn adopt_volume(state: &State, name: &str, node: &Node, from: &str, now: Tim
     transfer_slots(volume, &replaced, node, now);
     // The copy of a host that joined again is not outdated.
     volume.copies.retain(|id, copy| !replaced.contains(id) || copy.hostname != node.api.description.hostname);
+    Ok(records.changes())
+}
+
+/// Declares that `node` has the data of one slot. The service need not exist yet, and the copies of the other slots stay current.
+pub fn adopt_slot_volume(
+    state: &State,
+    name: &str,
+    node: &Node,
+    service: &str,
+    slot: u64,
+    now: Timestamp,
+) -> Result<Vec<Change>, VolumeError> {
+    if state.volumes().named(name).is_some() {
+        let copies = idle_volume(state, name)?.current_copies();
+        let mut former = copies.filter(|(id, copy)| *id != node.id() && copy.has_slot(service, slot));
+        former.try_for_each(|(id, _)| require_unused(state, name, id, is_on_node))?;
+    }
+    let mut records = VolumeRecords::new(state);
+    let volume = records.edit(name);
+    release_slot(volume, service, slot);
+    transfer_slots(volume, &[], node, now);
+    if let Some(copy) = volume.copies.get_mut(&node.id()) {
+        copy.slots.entry(service.to_owned()).or_default().insert(slot);
+    }
     Ok(records.changes())
 }
 

@@ -192,7 +192,7 @@ fn has_used(task: &Task, copy: &VolumeCopy) -> bool {
 }
 
 /// Also drops a copy on which no task has started.
-fn release_slot(volume: &mut Volume, service: &str, slot: u64) {
+pub(super) fn release_slot(volume: &mut Volume, service: &str, slot: u64) {
     volume.copies.retain(|_, copy| {
         if copy.slots.get_mut(service).is_some_and(|slots| slots.remove(&slot) && slots.is_empty()) {
             copy.slots.remove(service);

@@ -112,6 +112,17 @@ fn a_host_that_joins_again_gets_its_tasks_only_from_the_operator() {
 }
 
 #[test]
+fn each_adopted_slot_starts_on_its_own_copy() {
+    let mut world = World::with_nodes(3);
+    for (slot, node) in [(1, "n2"), (1, "n3"), (2, "n1"), (3, "n3")] {
+        let changes = swarm_planner::adopt_slot_volume(&world.state, "data", world.node(node), "db", slot, world.now);
+        world.commit(Actor::Operator, changes.unwrap());
+    }
+    let mut world = world.service_with("db", 3, mount("data"));
+    assert_eq!(["db.1", "db.2", "db.3"].map(|slot| location(&mut world, slot)), ["n3", "n1", "n3"]);
+}
+
+#[test]
 fn other_services_move_as_in_docker_and_can_become_sticky_later() {
     let mut world = World::with_nodes(2).service_with("db", 1, mount("data")).settled();
     assert!(volume_warning(&world.state, &world.get("db").current.spec).is_some_and(|warning| warning.contains("in data")));
