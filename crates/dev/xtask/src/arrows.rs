@@ -20,6 +20,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-state", &["swarm-types"]),
     ("swarm-planner", &["swarm-types", "swarm-state"]),
     ("swarm-routing", &["swarm-types"]),
+    ("swarm-adopt", &["swarm-types", "swarm-engine-api"]),
     ("swarm-protocol", &["swarm-types", "swarm-routing"]),
     ("swarm-access", &["swarm-types", "swarm-planner", "swarm-routing", "swarm-template", "swarm-state", "swarm-protocol"]),
     ("swarm-deploy", &["swarm-types", "swarm-state", "swarm-planner", "swarm-access"]),
@@ -44,7 +45,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-volumes", &["swarm-files"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
-    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose", "swarm-routing"]),
+    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose", "swarm-routing", "swarm-adopt"]),
     (
         "swarm-agent",
         &[
@@ -91,6 +92,7 @@ const FOR_TESTS: &[&str] = &["swarm-fixtures", "swarm-testkit", "swarm-tests", "
 
 /// Crates with neither I/O, clock nor randomness: their results depend on their arguments alone.
 const PURE: &[&str] = &[
+    "swarm-adopt",
     "swarm-types",
     "swarm-engine-api",
     "swarm-state",

@@ -1,0 +1,115 @@
+//! Decides which tasks of a service must run after its move.
+
+use super::draft::ServiceDraft;
+use crate::inventory::{DockerTask, Inventory};
+use crate::plan::Handover;
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_types::{Availability, RestartCondition, Service, TaskState, UpdateState};
+
+/// Matches no node. A global service has no count that could be 0.
+const FINISHED_CONSTRAINT: &str = "node.id==finished";
+
+pub(super) fn current_tasks<'a>(inventory: &'a Inventory, service: &Service) -> Vec<&'a DockerTask> {
+    let is_current = |task: &&DockerTask| task.service_id == Some(service.id) && task.desired_state != TaskState::Remove;
+    let mut tasks: Vec<_> = inventory.tasks.iter().filter(is_current).collect();
+    tasks.sort_by_key(|task| (task.is_running(), task.created_at));
+    let mut by_slot = BTreeMap::new();
+    by_slot.extend(tasks.into_iter().map(|task| ((task.slot, task.node_id.filter(|_| task.slot == 0)), task)));
+    // The history keeps the tasks of slots that no longer exist.
+    by_slot.into_values().filter(|task| !matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned)).collect()
+}
+
+pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
+    check_update(draft, service);
+    let mode = &service.spec.mode;
+    let policy = service.spec.task_template.restart_policy.as_ref();
+    let condition = policy.map_or(RestartCondition::Any, |policy| policy.condition);
+    let may_finish = condition != RestartCondition::Any || policy.is_some_and(|policy| policy.max_attempts > Some(0));
+    let live = draft.tasks.iter().filter(|task| !task.status.state.is_terminal()).count() as u64;
+    let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
+    if draft.replicas() == Some(0) {
+        draft.plan.handover = Handover::Idle;
+    } else if is_job || may_finish && live == 0 && !draft.eligible_nodes.is_empty() {
+        if live > 0 {
+            draft.block("the job has not finished. Wait for it, or remove it.");
+        }
+        keep_finished(draft);
+    } else {
+        let running = draft.running_tasks().len() as u64;
+        let desired = draft.replicas().unwrap_or(draft.tasks.len() as u64);
+        if may_finish && live < desired && draft.tasks.iter().any(|task| task.status.state == TaskState::Complete) {
+            draft.block(
+                "some of its tasks have completed and would run again. Wait for the others, or run `docker service update --force`.",
+            );
+        } else if running < desired {
+            draft.note(format!("only {running} of {desired} tasks run now. The move waits for no more than that."));
+        }
+        if condition == RestartCondition::None {
+            draft.note("never restarts in Docker, but the move starts it again. If it must run only once, let it finish first.");
+        }
+        draft.plan.running_tasks = running.min(desired);
+        number_slots(draft);
+    }
+}
+
+fn check_update(draft: &mut ServiceDraft, service: &Service) {
+    let is_outdated = |task: &&DockerTask| task.spec.container_spec != service.spec.task_template.container_spec;
+    match service.update_status.as_ref().map(|status| status.state) {
+        // The state stays `updating` for the monitor period after the last task has started.
+        Some(UpdateState::Updating | UpdateState::RollbackStarted)
+            if draft.tasks.iter().any(|task| !task.is_running() || is_outdated(task)) =>
+        {
+            draft.block("an update is in progress. Wait for it, or run `docker service rollback`.");
+        }
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) if draft.running_tasks().iter().any(is_outdated) => {
+            draft.block("its update is paused, and tasks run an older spec. Complete it, or run `docker service rollback`.");
+        }
+        _ => {}
+    }
+}
+
+fn keep_finished(draft: &mut ServiceDraft) {
+    draft.plan.handover = Handover::Idle;
+    let mode = &mut draft.plan.spec.mode;
+    let flag = if let Some(replicated) = &mut mode.replicated {
+        format!("--replicas {}", replicated.replicas.replace(0).unwrap_or(1))
+    } else if let Some(job) = &mut mode.replicated_job {
+        format!("--replicas {}", job.total_completions.replace(0).unwrap_or(1))
+    } else {
+        draft.add_constraint(FINISHED_CONSTRAINT.to_owned());
+        format!("--constraint-rm {FINISHED_CONSTRAINT}")
+    };
+    draft.note(format!("has finished. It runs again only after a deploy, or after `swarm service update {flag}`."));
+}
+
+/// Docker leaves gaps when it scales down. A new service numbers its slots from 1, so the slots above the count fill the gaps.
+fn number_slots(draft: &mut ServiceDraft) {
+    let Some(replicas) = draft.replicas() else { return };
+    let running = draft.running_tasks();
+    let taken: BTreeSet<u64> = running.iter().map(|task| task.slot).collect();
+    let mut gaps = (1..=replicas).filter(|slot| !taken.contains(slot));
+    for task in running {
+        let slot = if task.slot <= replicas { Some(task.slot) } else { gaps.next() };
+        draft.plan.slots.extend(slot.zip(task.node_id));
+    }
+}
+
+/// Checks that the new tasks can take the places of the old ones.
+pub(super) fn check_placement(draft: &mut ServiceDraft) {
+    let has_data = !draft.plan.data_nodes.is_empty();
+    let highest = draft.running_tasks().iter().map(|task| task.slot).max().unwrap_or(0);
+    if has_data && draft.replicas().is_some_and(|replicas| highest > replicas) && draft.plan.docker_spec.to_string().contains(".Task.Slot")
+    {
+        draft.block(format!(
+            "its slots have gaps, so slot {highest} would get another number and lose its data. Scale it to {highest} first."
+        ));
+    }
+    let nodes = draft.inventory.nodes.iter();
+    let active: BTreeSet<_> = nodes.filter(|node| node.spec.availability == Availability::Active).map(|node| node.id).collect();
+    let is_limited = draft.plan.spec.task_template.placement.as_ref().is_some_and(|placement| placement.max_replicas > 0);
+    if has_data || is_limited || draft.is_global() || draft.eligible_nodes.is_disjoint(&active) {
+        for host in draft.running_nodes().difference(&active).map(|node| draft.inventory.hostname(*node)) {
+            draft.block(format!("must start on {host}, which accepts no tasks. Run `docker node update --availability active {host}`."));
+        }
+    }
+}
