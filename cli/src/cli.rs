@@ -127,6 +127,10 @@ pub(crate) struct Api {
 }
 
 impl Api {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, version_pinned: false }
+    }
+
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
         decode(&self.send(self.client.get(path), path).await?.bytes().await?)
     }

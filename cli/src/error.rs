@@ -80,6 +80,12 @@ impl fmt::Display for CliError {
 
 impl std::error::Error for CliError {}
 
+impl From<swarm_hosts::HostError> for CliError {
+    fn from(error: swarm_hosts::HostError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
 impl From<String> for CliError {
     fn from(text: String) -> Self {
         Self::new(text)

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use futures_util::TryFutureExt as _;
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
 use http::{HeaderMap, Method, Request, Uri};
 use hyper_util::client::legacy::connect::{Connected, Connection as PoolConnection};
@@ -64,10 +65,18 @@ impl Client {
     /// Like [`Client::new`]. Invalid headers are skipped, as in Docker.
     pub fn with_options(endpoint: Endpoint, options: ClientOptions) -> Client {
         let target = endpoint.clone();
-        let connector = tower::service_fn(move |_: Uri| {
+        Client::with_dialer(endpoint, options, move || {
             let target = target.clone();
-            async move { dial(&target).await.map(TokioIo::new) }
-        });
+            async move { dial(&target).await }
+        })
+    }
+
+    /// Creates a client whose requests use the connections that `dial` opens.
+    pub fn with_dialer<F>(endpoint: Endpoint, options: ClientOptions, dial: impl Fn() -> F + Clone + Send + Sync + 'static) -> Client
+    where
+        F: Future<Output = Result<Connection, ConnectError>> + Send + 'static,
+    {
+        let connector = tower::service_fn(move |_: Uri| dial().map_ok(TokioIo::new));
         let mut headers: HeaderMap = options
             .headers
             .iter()

@@ -14,7 +14,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::endpoint::{Endpoint, Transport};
 use crate::error::ConnectError;
-use crate::ssh::SshStream;
+use crate::ssh;
 use crate::tls::TlsMaterial;
 
 /// Applies to connecting and to the TLS handshake. Docker uses the same value, and even a distant daemon needs less than a second.
@@ -35,7 +35,7 @@ pub async fn dial(endpoint: &Endpoint) -> Result<Connection, ConnectError> {
         Transport::Unix { path } => unix(path, name).await,
         Transport::Tcp { host, port, tls } => tcp(host, *port, tls.as_ref(), name).await,
         Transport::Ssh(target) => {
-            Ok(Box::new(SshStream::spawn(target).map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?))
+            Ok(Box::new(ssh::connect(target).map_err(|source| ConnectError::Ssh { endpoint: name, source: Arc::new(source) })?))
         }
     }
 }

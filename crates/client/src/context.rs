@@ -57,7 +57,7 @@ struct DockerEndpoint {
 pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, ContextError> {
     let root = config_dir.join("contexts");
     let id = context_dir(name);
-    let path = root.join("meta").join(&id).join("meta.json");
+    let path = context_metadata_path(config_dir, name);
     let text = fs::read(&path).map_err(|source| ContextError::NotFound { name: name.into(), path: path.clone(), source })?;
     let metadata: Metadata = serde_json::from_slice(&text).map_err(|source| ContextError::Parse { name: name.into(), path, source })?;
     let docker = metadata.endpoints.docker.ok_or_else(|| ContextError::NoEndpoint { name: name.into() })?;
@@ -77,6 +77,11 @@ pub(crate) fn read_endpoint(config_dir: &Path, name: &str) -> Result<Endpoint, C
         None
     };
     Ok(Endpoint::parse(&docker.host, tls)?)
+}
+
+/// Returns the file that defines a context.
+pub fn context_metadata_path(config_dir: &Path, name: &str) -> PathBuf {
+    config_dir.join("contexts/meta").join(context_dir(name)).join("meta.json")
 }
 
 fn context_dir(name: &str) -> String {

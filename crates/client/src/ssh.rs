@@ -2,46 +2,59 @@
 
 use std::io;
 use std::pin::Pin;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 
 use crate::endpoint::SshTarget;
 
-/// Error messages include at most this much of ssh's standard error.
-const STDERR_BYTES_MAX: u64 = 4096;
+/// Error messages include at most this much of the end of standard error.
+const STDERR_BYTES_MAX: usize = 4096;
 
-/// The standard streams of an ssh process. Dropping it kills the process.
-pub(crate) struct SshStream {
+/// Starts ssh. Connection errors appear on the first read or write.
+pub(crate) fn connect(target: &SshTarget) -> io::Result<CommandStream> {
+    start("ssh", &arguments(target))
+}
+
+fn start(program: &str, arguments: &[String]) -> io::Result<CommandStream> {
+    let command = format!("{program} {}", arguments.join(" "));
+    CommandStream::spawn(Command::new(program).args(arguments).kill_on_drop(true), move |status, stderr| {
+        let how = status.code().map_or("a signal".into(), |code| format!("exit status {code}"));
+        format!(
+            "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
+             Docker 18.09 or later is installed on the remote host: stderr={stderr}"
+        )
+    })
+}
+
+/// The standard input and output of a process such as ssh. The end of the stream is an error if the process failed.
+pub struct CommandStream {
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
-    /// Resolves when ssh exits, with an error if ssh failed.
     wait_for_exit: Pin<Box<dyn Future<Output = io::Result<()>> + Send>>,
     exited: bool,
 }
 
-impl SshStream {
-    /// Starts ssh. Connection errors appear on the first read or write.
-    pub(crate) fn spawn(target: &SshTarget) -> io::Result<SshStream> {
-        SshStream::start("ssh", &arguments(target))
-    }
-
-    fn start(program: &str, arguments: &[String]) -> io::Result<SshStream> {
-        let mut child = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
-        let missing = || io::Error::other("ssh has no standard streams");
+impl CommandStream {
+    /// `describe_failure` builds the error message from the exit status and the end of standard error.
+    pub fn spawn(command: &mut Command, describe_failure: impl FnOnce(ExitStatus, &str) -> String + Send + 'static) -> io::Result<Self> {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let missing = || io::Error::other("the process has no standard streams");
         let stdin = child.stdin.take().ok_or_else(missing)?;
         let stdout = child.stdout.take().ok_or_else(missing)?;
-        let stderr = child.stderr.take().ok_or_else(missing)?;
-        let command = format!("{program} {}", arguments.join(" "));
-        Ok(SshStream { stdin: Some(stdin), stdout, wait_for_exit: Box::pin(wait_for_exit(child, stderr, command)), exited: false })
+        // A full pipe would block the process.
+        let stderr = tokio::spawn(read_tail(child.stderr.take().ok_or_else(missing)?));
+        let wait_for_exit = Box::pin(async move {
+            let status = child.wait().await?;
+            if status.success() {
+                return Ok(());
+            }
+            let stderr = stderr.await??;
+            Err(io::Error::other(describe_failure(status, &String::from_utf8_lossy(&stderr))))
+        });
+        Ok(Self { stdin: Some(stdin), stdout, wait_for_exit, exited: false })
     }
 
     fn poll_exit(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -54,25 +67,12 @@ impl SshStream {
     }
 }
 
-async fn wait_for_exit(mut child: Child, stderr: ChildStderr, command: String) -> io::Result<()> {
-    let mut message = Vec::new();
-    let mut stderr = stderr.take(STDERR_BYTES_MAX);
-    // ssh closes standard error when it exits, so reading it first cannot block the wait.
-    stderr.read_to_end(&mut message).await?;
-    drop(stderr);
-    let status = child.wait().await?;
-    if status.success() {
-        return Ok(());
+async fn read_tail(mut stderr: ChildStderr) -> io::Result<Vec<u8>> {
+    let mut tail = Vec::new();
+    while stderr.read_buf(&mut tail).await? > 0 {
+        tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
     }
-    let how = match status.code() {
-        Some(code) => format!("exit status {code}"),
-        None => "a signal".into(),
-    };
-    Err(io::Error::other(format!(
-        "command [{command}] has exited with {how}, make sure the URL is valid, and swarm or \
-         Docker 18.09 or later is installed on the remote host: stderr={}",
-        String::from_utf8_lossy(&message)
-    )))
+    Ok(tail)
 }
 
 /// Builds the arguments of ssh. The remote shell runs the arguments after the host.
@@ -86,7 +86,7 @@ fn arguments(target: &SshTarget) -> Vec<String> {
     }
     arguments.extend(["--".into(), target.host.clone()]);
     let options = match &target.socket {
-        Some(path) => format!(" {}", quoted(&format!("--host=unix://{path}"))),
+        Some(path) => format!(" {}", quote(&format!("--host=unix://{path}"))),
         None => String::new(),
     };
     // The remote host may have only `docker`. Checking there saves a second connection, and `sh -c` avoids depending on the login shell.
@@ -94,28 +94,27 @@ fn arguments(target: &SshTarget) -> Vec<String> {
         "if command -v swarm >/dev/null 2>&1; then exec swarm{options} system dial-stdio; \
          else exec docker{options} system dial-stdio; fi"
     );
-    arguments.extend(["sh".into(), "-c".into(), quoted(&script)]);
+    arguments.extend(["sh".into(), "-c".into(), quote(&script)]);
     arguments
 }
 
 /// Quotes `text` as one POSIX shell word.
-fn quoted(text: &str) -> String {
+pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-impl AsyncRead for SshStream {
+impl AsyncRead for CommandStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stdout).poll_read(cx, buf))?;
         if buf.filled().len() > before || buf.remaining() == 0 {
             return Poll::Ready(Ok(()));
         }
-        // The end of the stream is an error if ssh failed.
         self.poll_exit(cx)
     }
 }
 
-impl AsyncWrite for SshStream {
+impl AsyncWrite for CommandStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let Some(stdin) = &mut self.stdin else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
@@ -155,8 +154,8 @@ mod tests {
         SshTarget { user: Some("me".into()), host: "far".into(), port: Some(2222), socket: socket.map(str::to_string) }
     }
 
-    fn shell(script: &str) -> SshStream {
-        SshStream::start("sh", &["-c".into(), script.into()]).unwrap()
+    fn shell(script: &str) -> CommandStream {
+        start("sh", &["-c".into(), script.into()]).unwrap()
     }
 
     #[test]

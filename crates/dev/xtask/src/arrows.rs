@@ -44,8 +44,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-dataplane", &["swarm-files", "swarm-types"]),
     ("swarm-volumes", &["swarm-files"]),
     ("swarm-client", &["swarm-types", "swarm-engine-api"]),
+    ("swarm-hosts", &["swarm-types", "swarm-engine-api", "swarm-client"]),
     ("swarm-compose", &["swarm-types", "swarm-template"]),
-    ("swarm-cli", &["swarm-types", "swarm-engine-api", "swarm-client", "swarm-template", "swarm-compose", "swarm-routing", "swarm-adopt"]),
+    (
+        "swarm-cli",
+        &[
+            "swarm-types",
+            "swarm-engine-api",
+            "swarm-client",
+            "swarm-hosts",
+            "swarm-template",
+            "swarm-compose",
+            "swarm-routing",
+            "swarm-adopt",
+        ],
+    ),
     (
         "swarm-agent",
         &[
