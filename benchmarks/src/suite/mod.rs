@@ -6,6 +6,7 @@ mod exec;
 mod failover;
 mod hollow;
 mod host_gone;
+mod hosts;
 mod idle;
 mod images;
 mod metrics;
@@ -31,6 +32,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     web::BENCHMARK,
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,
+    hosts::BENCHMARK,
 ];
 
 /// All other benchmarks, in the order in which they run.
