@@ -22,6 +22,7 @@ fn main() -> ExitCode {
         compatibility::conformance::scenarios,
         deployments::scenarios,
         workloads::scenarios,
+        hosts::adoption::scenarios,
         proxy::scenarios,
         access::scenarios,
         web::scenarios,

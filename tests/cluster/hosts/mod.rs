@@ -1,1 +1,3 @@
 //! Commands that reach the hosts over SSH.
+
+pub(crate) mod adoption;

@@ -1,7 +1,7 @@
 //! Creates and removes testbeds: groups of hosts on one switch.
 
 use std::fs;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -100,11 +100,15 @@ impl Testbed {
         on.unwrap_or_else(|| self.host(1)).outside_command(program)
     }
 
+    /// Opens a TCP connection to a host from outside the cluster.
+    pub fn connect_from_outside(&self, to: impl Into<SocketAddr>) -> Result<TcpStream> {
+        connect_from(&netns_path(&self.switch.netns()), to.into(), HTTP_TIMEOUT)
+    }
+
     /// Sends a GET request to a host from outside the cluster.
     pub fn http_get_from_outside(&self, to: impl Into<SocketAddr>, path: &str) -> Result<Response> {
         let to = to.into();
-        let netns = netns_path(&self.switch.netns());
-        let stream = connect_from(&netns, to, HTTP_TIMEOUT)?;
+        let stream = self.connect_from_outside(to)?;
         stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
         Request::get(path).send(stream, &to.to_string())
     }
