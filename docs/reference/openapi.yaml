@@ -1771,6 +1771,10 @@ components:
           type: array
           description: Messages about features or resources that the node lacks.
           items: {type: string}
+        PortHandovers:
+          type: object
+          description: The cluster's labels `swarm.adopt.ports.SERVICE` that the node has applied, by the name of the service.
+          additionalProperties: {type: string, enum: [standby, override]}
         Repaired:
           type: integer
           minimum: 0

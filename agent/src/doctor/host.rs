@@ -1,5 +1,6 @@
 //! Checks the engine, the kernel, the disks, the manager, the clock and the address of this host.
 
+use super::docker_swarm::check_swarm_mode;
 use crate::{
     backend::{self, BackendError, Endpoint},
     blocking::run_blocking,
@@ -52,7 +53,8 @@ impl HostChecks {
         let disks: Vec<_> = run_blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
         let manager_dir = ManagerDir::new(&self.state_dir);
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
-        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], kernel, disks, manager, set_aside].concat()
+        let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
+        [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], swarm_mode, kernel, disks, manager, set_aside].concat()
     }
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
@@ -100,14 +102,7 @@ fn check_engine(info: &Value) -> Finding {
     if major.is_some_and(|major| major < ENGINE_MAJOR_MIN) {
         return Finding::error("engine", format!("Docker Engine {version} is too old"), "Install 20.10 or later");
     }
-    match info["Swarm"]["LocalNodeState"].as_str() {
-        None | Some("" | "inactive") => Finding::ok("engine", format!("Docker Engine {version} runs outside its own swarm mode")),
-        Some(_) => Finding::error(
-            "engine",
-            "dockerd is in its own swarm mode, which uses the same ports",
-            "Run `docker swarm leave` on the socket of dockerd",
-        ),
-    }
+    Finding::ok("engine", format!("Docker Engine {version} responds"))
 }
 
 fn check_kernel() -> Vec<Finding> {
@@ -214,11 +209,9 @@ mod tests {
     use Severity::{Error, Ok, Warning};
 
     #[test]
-    fn an_old_engine_and_its_own_swarm_mode_are_errors() {
-        let check =
-            |(version, state)| check_engine(&serde_json::json!({"ServerVersion": version, "Swarm": {"LocalNodeState": state}})).severity;
-        assert_eq!([("20.10.24+dfsg1", "inactive"), ("29.0.1", "inactive"), ("dev", "")].map(check), [Ok; 3]);
-        assert_eq!([("19.03.15", "inactive"), ("29.0.1", "active"), ("29.0.1", "locked")].map(check), [Error; 3]);
+    fn an_old_engine_is_an_error() {
+        let check = |version| check_engine(&serde_json::json!({"ServerVersion": version})).severity;
+        assert_eq!(["20.10.24+dfsg1", "29.0.1", "dev", "19.03.15"].map(check), [Ok, Ok, Ok, Error]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Runs the checks that need a swarm, and the loop of the path monitor. The session reports their results.
 
 use super::{
+    docker_swarm::check_vni_rules,
     host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
     monitor::{PathMonitor, ROUND},
@@ -113,9 +114,14 @@ impl MemberChecks {
             findings
         };
         let former = self.host.check_former_tasks(Some(self.node_id));
-        let (host, former, managers, data_path) =
-            tokio::join!(self.host.check(), former, self.managers.check_ports(self.node_id), data_path);
-        [host, Vec::from_iter(former), self.managers.check_session(), self.check_networks(), self.check_proxy(), managers, data_path]
+        let (host, former, rules, managers, data_path) = tokio::join!(
+            self.host.check(),
+            former,
+            check_vni_rules(self.networks.view()),
+            self.managers.check_ports(self.node_id),
+            data_path
+        );
+        [host, Vec::from_iter(former), rules, self.managers.check_session(), self.check_networks(), self.check_proxy(), managers, data_path]
             .concat()
     }
 

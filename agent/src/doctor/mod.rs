@@ -7,6 +7,7 @@
 //! - A path counts as failed only if the leader confirms that the other node has a session.
 //! - The packet rate of the monitor does not depend on the number of nodes.
 
+mod docker_swarm;
 mod host;
 mod managers;
 mod member;

@@ -28,7 +28,7 @@ pub(super) async fn check_published_ports(view: &NetworkView, own: IpAddr, peer:
             .values()
             .filter(|endpoint| endpoint.in_service && endpoint.addresses.iter().any(|address| address.is_ipv4() == own.is_ipv4()));
         for service in backends.filter_map(|endpoint| table.services.get(&endpoint.service?)) {
-            let tcp = service.ports.iter().filter(|port| port.protocol == PortProtocol::Tcp);
+            let tcp = service.active_ports().iter().filter(|port| port.protocol == PortProtocol::Tcp);
             for port in tcp.filter_map(|port| u16::try_from(port.published_port).ok()) {
                 ports.entry(port).or_insert((service.name.as_str(), 0)).1 += 1;
             }

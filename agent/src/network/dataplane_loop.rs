@@ -14,7 +14,7 @@ use super::{
     config::{MemberConfig, NetworkConfig},
     dns::DnsService,
     link_repair::{LinkSpec, restore_links},
-    plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan},
+    plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan, port_handovers},
     routes::{ContainerRoutes, container_routes},
     tunnel_key::KeyFile,
 };
@@ -27,7 +27,7 @@ use std::{
 };
 use swarm_dataplane::{Comparison, Dataplane, KernelWatch, Report, transit_id};
 use swarm_protocol::{Generation, NetworkView};
-use swarm_types::{Backoff, NetworkId, NodeId};
+use swarm_types::{Backoff, NetworkId, NodeId, PortHandover};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep_until},
@@ -63,6 +63,8 @@ pub struct NetworkStatus {
     pub repaired: u64,
     /// Conntrack entries deleted since the agent started.
     pub purged: u64,
+    /// The handovers that the kernel has, by the name of the service. Empty after a pass with errors.
+    pub port_handovers: BTreeMap<String, PortHandover>,
     /// The host is in no cluster, and all kernel objects of this agent are removed.
     pub is_clear: bool,
 }
@@ -335,6 +337,8 @@ impl DataplaneLoop {
         };
         // After an error a task may still receive connections. Without a confirmation the managers wait the full drain timeout.
         self.applied_view = succeeded.then_some(target);
+        let applied = self.applied_view.as_ref().filter(|_| self.plan.is_some());
+        status.port_handovers = applied.map(|(_, view)| port_handovers(view)).unwrap_or_default();
         if succeeded {
             self.applied_generation.send_replace(generation);
         }

@@ -56,7 +56,8 @@ fn diagnosis(
         NetworkDiagnosis { id: Some(*id), name: table.network.name.clone(), ..diagnosis }
     });
     let problems = status.problems().cloned().collect();
-    NodeDiagnosis { problems, repaired: status.repaired, networks: networks.collect(), ..NodeDiagnosis::default() }
+    let port_handovers = status.port_handovers.clone();
+    NodeDiagnosis { problems, port_handovers, repaired: status.repaired, networks: networks.collect(), ..NodeDiagnosis::default() }
 }
 
 fn compare_dns(table: &Arc<NetworkTable>, dns: &DnsService) -> EntryDiff {

@@ -12,7 +12,7 @@ use swarm_dataplane::{
     DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TransitRole, TunnelConfig, TunnelPeer,
 };
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView};
-use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortProtocol, ServiceId};
+use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortHandover, PortProtocol, ServiceId};
 
 /// The default UDP port of VXLAN.
 const DATA_PATH_PORT: u16 = 4789;
@@ -210,16 +210,23 @@ fn ports(node: NodeId, table: &NetworkTable, backends: &Backends) -> BTreeMap<(P
         for port in endpoint.host_ports.iter().filter(|port| port.published_port != 0) {
             // If two tasks have the same port, one is about to stop. The other gets the port afterwards.
             if let Some((key, target)) = port_mapping(port) {
-                published.entry(key).or_insert_with(|| PublishedPort { target, backends: endpoint.addresses.iter().copied().collect() });
+                published.entry(key).or_insert_with(|| PublishedPort::new(target, endpoint.addresses.iter().copied().collect()));
             }
         }
     }
     for service in table.services.values() {
         let tasks = || backends.get(&service.service).cloned().unwrap_or_default();
-        let open = |(key, target)| (key, PublishedPort { target, backends: tasks() });
-        published.extend(service.ports.iter().filter_map(|port| port_mapping(port).map(open)));
+        let overrides_docker = service.port_handover == Some(PortHandover::Override);
+        let open = |(key, target)| (key, PublishedPort { target, backends: tasks(), overrides_docker });
+        published.extend(service.active_ports().iter().filter_map(|port| port_mapping(port).map(open)));
     }
     published
+}
+
+/// Returns the handovers by the name of the service.
+pub(super) fn port_handovers(view: &NetworkView) -> BTreeMap<String, PortHandover> {
+    let services = view.tables.values().filter(|table| table.network.ingress).flat_map(|table| table.services.values());
+    services.filter_map(|service| service.port_handover.map(|handover| (service.name.clone(), handover))).collect()
 }
 
 /// Returns the published protocol and port, and the target port.

@@ -119,6 +119,28 @@ async fn network_names_are_unique_across_engine_and_cluster() {
 }
 
 #[tokio::test]
+async fn the_networks_of_dockers_own_swarm_are_hidden_and_kept() {
+    let fixture = Fixture::new().await;
+    let table = |id: &str| {
+        let network = json!({"Id": id, "Name": "front", "Scope": "swarm"});
+        vec![
+            ("GET /networks", 200, json!([network])),
+            ("GET /networks/front", 200, network),
+            ("POST /networks/create", 201, json!({"Id": id})),
+            ("POST /networks/prune", 200, json!({})),
+        ]
+    };
+    let log = serve_table(&fixture, "docker.sock", table("dockers"));
+    serve_table(&fixture, "manager.sock", table("ours"));
+    promote(&fixture);
+    assert_eq!(read(&fixture.post("/networks/create", r#"{"Name": "front", "Driver": "overlay"}"#).await)["Id"], "ours");
+    assert_eq!(read(&fixture.get("/networks/front").await)["Id"], "ours");
+    assert_eq!(read(&fixture.get("/networks").await), json!([{"Id": "ours", "Name": "front", "Scope": "swarm"}]));
+    assert_eq!(fixture.post("/networks/prune", "").await.0, 200);
+    assert!(!requests(&log).iter().any(|request| request.starts_with("DELETE")), "{:?}", requests(&log));
+}
+
+#[tokio::test]
 async fn local_networks_are_served_without_a_leader() {
     let fixture = Fixture::new().await;
     engine(&fixture);

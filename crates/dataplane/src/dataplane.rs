@@ -500,6 +500,7 @@ impl Dataplane {
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
                 let loaded = load(vec![(table, before)], true, report)?;
+                report.purged += conntrack::purge_overridden(family, mesh, ingress)?;
                 if needs_conntrack_purge {
                     report.purged += conntrack::purge(family, |backend| ingress.is_unassigned(backend))?;
                 }

@@ -141,6 +141,15 @@ pub struct PublishedPort {
     pub target: u16,
     /// The ingress addresses of the tasks on all nodes.
     pub backends: BTreeSet<IpAddr>,
+    /// Publishes the port without a reservation, so that dockerd can hold it too. Its rules apply only while `backends` is empty.
+    pub overrides_docker: bool,
+}
+
+impl PublishedPort {
+    #[must_use]
+    pub fn new(target: u16, backends: BTreeSet<IpAddr>) -> Self {
+        Self { target, backends, overrides_docker: false }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]

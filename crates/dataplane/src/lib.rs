@@ -45,6 +45,7 @@ pub use devices::vxlan::MESH_VNI;
 pub use error::Error;
 pub use features::{KernelFeatures, observe_mtu};
 pub use names::{Prefix, task_mac};
+pub use netfilter::docker_rules::{VniRule, observe_vni_rules};
 pub use netfilter::firewall::observe_blocked_bridges;
 pub use netfilter::port_counters::PortCounters;
 pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};

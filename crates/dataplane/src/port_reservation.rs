@@ -75,8 +75,15 @@ impl PortReservations {
         let mut opened = OpenPorts::default();
         self.reservations.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
         self.owned.retain(|(_, protocol, port), _| mesh.ports.contains_key(&(*protocol, *port)));
-        for &(protocol, port) in mesh.ports.keys() {
+        for (&(protocol, port), published) in &mesh.ports {
             let key = (family, protocol, port);
+            if published.overrides_docker {
+                self.reservations.remove(&key);
+                // The port stays open when the override ends, even if dockerd still holds it.
+                self.owned.insert(key, PortScope::AllAddresses);
+                opened.ports.insert((protocol, port));
+                continue;
+            }
             let held = self.reservations.remove(&key).filter(|reservation| reservation.other_owner().is_none());
             let reservation = held.unwrap_or_else(|| Reservation::attempt(prefix, key));
             let scope = decide_scope(self.owned.get(&key).copied(), reservation.other_owner());

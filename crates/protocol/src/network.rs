@@ -18,7 +18,7 @@ use std::{
     net::IpAddr,
     sync::Arc,
 };
-use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, ServiceId, Subnet, TaskId, TunnelEndpoint};
+use swarm_types::{EndpointMode, NetworkId, NodeId, PortConfig, PortHandover, ServiceId, Subnet, TaskId, TunnelEndpoint};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeNetwork {
@@ -117,6 +117,17 @@ pub struct NetworkService {
     /// The service's stack is restricted and does not own the network. All other names take precedence over those of a guest.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_guest: bool,
+    /// Set while Docker's swarm may publish the same `ports`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port_handover: Option<PortHandover>,
+}
+
+impl NetworkService {
+    /// Returns the ports that are not on standby.
+    #[must_use]
+    pub fn active_ports(&self) -> &[PortConfig] {
+        if self.port_handover == Some(PortHandover::Standby) { &[] } else { &self.ports }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -35,6 +35,7 @@ pub use backoff::Backoff;
 pub use container::*;
 pub use diagnosis::*;
 pub use extensions::placement;
+pub use extensions::port_handover::PortHandover;
 pub use extensions::schedule;
 pub use extensions::sidecar;
 pub use extensions::volumes;

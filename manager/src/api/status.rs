@@ -426,7 +426,8 @@ impl ApiError {
                 | InvalidSwarmSpec::Heartbeat
                 | InvalidSwarmSpec::JoinTimeout
                 | InvalidSwarmSpec::Proxy(_)
-                | InvalidSwarmSpec::Api(_),
+                | InvalidSwarmSpec::Api(_)
+                | InvalidSwarmSpec::PortHandover,
             ) => WireFormat::Rpc(InvalidArgument),
             Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
             Self::Network(error) => match error {

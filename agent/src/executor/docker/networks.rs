@@ -18,6 +18,7 @@ use crate::{
     task_labels::LABEL_TASK_ID,
 };
 use bollard::{
+    errors::Error::DockerResponseServerError,
     models::{
         ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, Ipam, Network,
         NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
@@ -32,7 +33,7 @@ use std::{
 };
 use swarm_files::{Durability, FileMode, replace_file};
 use swarm_protocol::NodeNetwork;
-use swarm_types::{NetworkId, TaskId};
+use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
 
 /// Time for the data plane to set up or reject a new network.
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -148,7 +149,9 @@ impl DockerExecutor {
         present: &[Network],
     ) -> Result<String, ExecutorError> {
         let is_other = |network: &Network, id: &str| network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id);
-        if desired.stack.is_none() && !present.iter().any(|network| is_other(network, "")) {
+        let is_name_free = desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
+        // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs its name.
+        if is_name_free && !self.is_in_swarm_mode(engine, present).await? {
             let id = self.create_network(engine, &desired, desired.name).await?;
             // Another agent may have created the same name concurrently. The engine then resolves neither network by name.
             if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
@@ -156,11 +159,24 @@ impl DockerExecutor {
             }
             engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
         }
-        // A local network, a removed cluster network or another agent has the name, so ours gets a unique suffix.
+        // A local network, a removed cluster network, Docker's swarm or another agent has the name, so ours gets a unique suffix.
         let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
         let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
         self.create_network(engine, &desired, &name).await?;
         Ok(name)
+    }
+
+    /// Avoids `/info`, which runs several programs and would delay the first task of each network.
+    async fn is_in_swarm_mode(&self, engine: &Engine, present: &[Network]) -> Result<bool, ExecutorError> {
+        if present.iter().any(|network| network.scope.as_deref() == Some(SCOPE_SWARM)) {
+            return Ok(true);
+        }
+        match engine.docker().inspect_swarm().await {
+            Ok(_) => Ok(true),
+            // A worker and a locked manager respond with the same status as an engine outside a swarm, but with other advice.
+            Err(DockerResponseServerError { status_code, message }) => Ok(status_code == 503 && !message.contains("swarm init")),
+            Err(error) => Err(self.client.classify_error(engine, error)),
+        }
     }
 
     /// Returns the id of the new network.

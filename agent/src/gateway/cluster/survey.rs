@@ -13,7 +13,7 @@ use crate::gateway::{
         status::ApiError,
         target::Target,
     },
-    networks::backing::is_backing_network,
+    networks::backing::is_hidden_network,
     remote::{CONCURRENT_NODES_MAX, SHORT_ID_CHARS},
     routes::SURVEY_PATH,
     task_containers::is_task,
@@ -198,7 +198,7 @@ impl NodeApi {
         Ok(match object {
             HostObject::Container(name) => inspect(format!("/containers/{name}/json")).await?.is_some_and(|found| is_named(&found, name)),
             HostObject::Network(name) => {
-                inspect(format!("/networks/{name}")).await?.is_some_and(|found| is_named(&found, name) && !is_backing_network(&found))
+                inspect(format!("/networks/{name}")).await?.is_some_and(|found| is_named(&found, name) && !is_hidden_network(&found))
             }
             HostObject::Path(path) => {
                 matches!(self.engine.endpoint(), Endpoint::Unix(_)) && tokio::fs::symlink_metadata(path).await.is_ok()

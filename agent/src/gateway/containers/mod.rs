@@ -150,7 +150,8 @@ impl EventEditor {
             let line = edit_json(line, |event| {
                 task_containers::edit_event(event);
                 show_cluster_event(event, &self.backing);
-                is_match = self.matches(&event["Actor"]);
+                // The events of dockerd's own swarm name services and nodes that this cluster lacks.
+                is_match = event["scope"] != swarm_types::SCOPE_SWARM && self.matches(&event["Actor"]);
             });
             if is_match {
                 edited.extend(line);

@@ -1,4 +1,5 @@
-//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same ports, subnets and container labels.
+//! Keeps a host out of a swarm while its dockerd is in swarm mode. Both swarms would claim the same ports. Only `swarm
+//! adopt` skips the check, because it hands those ports over.
 
 use crate::gateway::{backends::engine::Engine, http::status::ApiError};
 use crate::{backend, error_chain::chain, membership::NodeView};
@@ -37,12 +38,14 @@ fn check_swarm_mode(swarm: &Value, endpoint: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     let (preparation, force) = if state == "active" && swarm["ControlAvailable"] != true {
-        ("Drain this node in the Docker swarm.", "")
+        ("drain this node in the Docker swarm.", "")
     } else {
-        ("Drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.", " --force")
+        ("drain and demote this node in the Docker swarm. If it is the last manager, leaving deletes all services and secrets.", " --force")
     };
     let message = format!(
-        "dockerd on this host is in swarm mode ({state}), and a host can be in only one swarm.\n{preparation}\n\
+        "dockerd on this host is in swarm mode ({state}).\n\
+         To take over that swarm with its services, run \"swarm adopt plan\" on one of its managers.\n\
+         To move only this host: {preparation}\n\
          Then run \"docker --host {endpoint} swarm leave{force}\" and try again."
     );
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))

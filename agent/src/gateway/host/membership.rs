@@ -19,8 +19,11 @@ const BACKUP_BYTES_MAX: usize = (16_usize << 20).saturating_mul(1024);
 
 impl HostApi {
     pub(crate) async fn init(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
-        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        if !is_adoption {
+            reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        }
         let node_id = self.membership.init(params, None).await?;
         Ok(reply::json(StatusCode::OK, &node_id))
     }
@@ -44,8 +47,11 @@ impl HostApi {
     }
 
     pub(crate) async fn join(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let is_adoption = is_adoption(&request);
         let params = body::read_json(request.into_body()).await?;
-        reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        if !is_adoption {
+            reject_engine_in_swarm_mode(&self.engine, &self.membership.view()).await?;
+        }
         self.membership.join(params).await?;
         Ok(reply::ok())
     }
@@ -67,4 +73,8 @@ impl HostApi {
             ManagerView::NotReady | ManagerView::None => Err(status::no_manager(&view)),
         }
     }
+}
+
+fn is_adoption(request: &Request<Incoming>) -> bool {
+    Query::parse(request.uri().query().unwrap_or_default()).lenient_flag("adopt")
 }

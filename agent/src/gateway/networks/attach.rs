@@ -6,7 +6,7 @@
 
 use super::{
     NetworkApi,
-    backing::{BackingNetwork, cluster_name},
+    backing::{BackingNetwork, cluster_name, is_hidden_network},
     container_networks::attach_request_of,
     volumes_from::resolve_volumes_from,
 };
@@ -171,7 +171,7 @@ impl NetworkApi {
         let engine = self.engine.fetch(Method::GET, &Target::unversioned(format!("/networks/{requested}")), Bytes::new()).await?;
         let inspected: Value = parse_success(&engine).unwrap_or_default();
         let backing = BackingNetwork::of(&inspected);
-        if backing.is_none() && engine.status != StatusCode::NOT_FOUND {
+        if !is_hidden_network(&inspected) && engine.status != StatusCode::NOT_FOUND {
             if inspected["Name"] == requested || inspected["Id"] == requested {
                 return Ok(None);
             }

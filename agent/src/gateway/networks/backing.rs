@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde::Deserialize as _;
 use serde_json::Value;
-use swarm_types::{Ipam, Network};
+use swarm_types::{Ipam, Network, SCOPE_SWARM};
 
 pub(crate) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
 
@@ -81,8 +81,14 @@ impl NetworkApi {
     }
 }
 
-pub(crate) fn is_backing_network(network: &Value) -> bool {
-    BackingNetwork::of(network).is_some()
+/// Whether clients do not see this network of the engine.
+pub(crate) fn is_hidden_network(network: &Value) -> bool {
+    is_of_docker_swarm(network) || BackingNetwork::of(network).is_some()
+}
+
+/// Whether a network of the engine belongs to dockerd's own swarm. During an adoption a cluster network has the same name.
+pub(crate) fn is_of_docker_swarm(network: &Value) -> bool {
+    network["Scope"] == SCOPE_SWARM
 }
 
 /// Strips the suffix that a backing network gets if its name is taken. The name of a cluster network has no dot.

@@ -12,7 +12,7 @@ mod volumes_from;
 
 pub(super) use attach::networks_of;
 
-use self::backing::{is_backing_network, read_list};
+use self::backing::{is_hidden_network, read_list};
 use super::{
     backends::{engine::Engine, manager::ManagerClient},
     http::{
@@ -78,7 +78,7 @@ impl NetworkApi {
                 node_networks::list(&view, backing.node_local(), &filters).into_iter().map(|network| json!(network)).collect()
             }
         };
-        list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_backing_network(network)));
+        list.extend(read_list(&engine.body)?.into_iter().filter(|network| !is_hidden_network(network)));
         Ok(reply::json(StatusCode::OK, &list))
     }
 
@@ -96,7 +96,7 @@ impl NetworkApi {
         let is_cluster_only = scope.as_deref() == Some("swarm");
         let is_delete = *request.method() == Method::DELETE;
         let engine = self.engine.fetch(Method::GET, &lookup, Bytes::new()).await?;
-        let native = parse_success::<Value>(&engine).filter(|network| !is_backing_network(network));
+        let native = parse_success::<Value>(&engine).filter(|network| !is_hidden_network(network));
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
         let view = self.network_view();
         // Without a manager, the name of a local network is never ambiguous.
@@ -127,7 +127,7 @@ impl NetworkApi {
             // The manager returned an error other than 404.
             (_, _, Some(response)) if local.is_none() && response.status != StatusCode::NOT_FOUND => Ok(relay(response)),
             _ => match native {
-                // The engine found a backing network.
+                // The engine found a hidden network.
                 None if engine.status.is_success() => Err(ApiError::new(StatusCode::NOT_FOUND, format!("network {name} not found"))),
                 _ if is_delete => self.engine.forward(request, target).await,
                 Some(network) if is_cluster_only && is_predefined(&network) => Ok(reply::json(StatusCode::OK, &as_predefined(network))),
@@ -204,10 +204,10 @@ impl NetworkApi {
         found.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok()).is_some_and(|network| network["Name"] == name)
     }
 
-    /// Ignores backing networks. Returns false if the engine is down, so that cluster networks can still be created.
+    /// Ignores hidden networks. Returns false if the engine is down, so that cluster networks can still be created.
     async fn is_name_in_engine(&self, name: &str) -> bool {
         let list = self.engine_networks().await.unwrap_or_default();
-        list.iter().any(|network| network["Name"] == name && !is_backing_network(network))
+        list.iter().any(|network| network["Name"] == name && !is_hidden_network(network))
     }
 }
 

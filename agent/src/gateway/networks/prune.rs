@@ -2,10 +2,11 @@
 //!
 //! The engine must keep backing networks, because a container may be about to use one. A `label!` filter excludes them. But the engine
 //! excludes only networks that match all `label!` values, so the gateway removes the networks itself if the client also sends one.
+//! It does so beside dockerd's own swarm too, whose networks must stay.
 
 use super::{
     NetworkApi,
-    backing::{BACKING_NETWORK_LABEL, is_backing_network, read_list},
+    backing::{BACKING_NETWORK_LABEL, is_hidden_network, is_of_docker_swarm, read_list},
     is_predefined,
 };
 use crate::gateway::http::{
@@ -34,7 +35,7 @@ fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, A
 
 fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> bool {
     let created = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
-    let is_kept = is_backing_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
+    let is_kept = is_hidden_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
     let excluded = filters.words("label!");
     !is_kept
         && until.is_none_or(|until| created().is_some_and(|created| created <= until))
@@ -49,7 +50,7 @@ impl NetworkApi {
             // The engine reports the error.
             return Ok(relay(self.engine.fetch(Method::POST, target, Bytes::new()).await?));
         };
-        let prunes_itself = !filters.words("label!").is_empty();
+        let prunes_itself = !filters.words("label!").is_empty() || self.engine_networks().await?.iter().any(is_of_docker_swarm);
         // With the unmatchable label the engine removes nothing, but still validates the filters.
         let query = if prunes_itself {
             filters.query_with("label", UNMATCHABLE_LABEL)

@@ -55,6 +55,7 @@ fn table(number: u8, name: &str, count: u8, edit: impl FnOnce(&mut NetworkTable)
     };
     let of_service = NetworkService {
         is_guest: false,
+        port_handover: None,
         network: id,
         service,
         name: "web".into(),

@@ -55,6 +55,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
             service,
             NetworkService {
                 is_guest: false,
+                port_handover: None,
                 network: id,
                 service,
                 name: "web".into(),
@@ -128,6 +129,20 @@ fn the_ingress_network_publishes_ports() {
 }
 
 #[test]
+fn a_handover_withholds_a_port_or_overrides_docker() {
+    let overrides_docker = |port_handover| {
+        let ingress = view(|table| {
+            table.network.ingress = true;
+            table.services = table.services.iter().map(|(id, old)| (*id, NetworkService { port_handover, ..(**old).clone() })).collect();
+        });
+        assert_eq!(port_handovers(&ingress).into_values().next(), port_handover);
+        let mesh = plan(node(1), &ingress, 1500, end()).expect("plans").desired.mesh.expect("a mesh");
+        mesh.ports.get(&(Protocol::Tcp, 8080)).map(|port| port.overrides_docker)
+    };
+    assert_eq!([None, Some(PortHandover::Standby), Some(PortHandover::Override)].map(overrides_docker), [Some(false), None, Some(true)]);
+}
+
+#[test]
 fn host_ports_are_published_only_on_the_tasks_node() {
     let port = |published_port| PortConfig { published_port, target_port: 81, publish_mode: PublishMode::Host, ..PortConfig::default() };
     let ingress = view(|table| {
@@ -138,7 +153,7 @@ fn host_ports_are_published_only_on_the_tasks_node() {
     });
     for (n, last) in [(1, 3), (2, 4)] {
         let mesh = plan(node(n), &ingress, 1500, end()).expect("plans").desired.mesh.expect("a mesh");
-        let own = PublishedPort { target: 81, backends: BTreeSet::from([address(&format!("10.0.1.{last}"))]) };
+        let own = PublishedPort::new(81, BTreeSet::from([address(&format!("10.0.1.{last}"))]));
         assert_eq!(mesh.ports[&(Protocol::Tcp, 8081)], own);
         assert_eq!(mesh.ports[&(Protocol::Tcp, 8080)].backends.len(), 2);
     }

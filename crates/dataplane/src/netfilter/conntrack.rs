@@ -4,12 +4,12 @@
 //! after the backend is removed. Likewise, a flow that started without a backend stays untranslated after one appears.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use ipnet::IpNet;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
-use crate::desired::{Family, Protocol};
+use crate::desired::{Family, Mesh, Network, Protocol};
 use crate::error::Error;
 use crate::netlink::messages;
 
@@ -70,6 +70,20 @@ pub(crate) fn purge(family: Family, is_gone: impl Fn(IpAddr) -> bool) -> Result<
 pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u16) -> bool) -> Result<usize, Error> {
     delete_matching(family, |flow| {
         flow.destination == flow.reply_source && flow.udp_port.is_some_and(|port| has_backend(flow.destination, port))
+    })
+}
+
+/// Deletes the UDP flows that still reach Docker's routing mesh through a port that overrides it, and returns their number.
+pub(crate) fn purge_overridden(family: Family, mesh: &Mesh, ingress: &Network) -> Result<usize, Error> {
+    let overriding = mesh.ports.iter().filter(|(_, published)| published.overrides_docker && !published.backends.is_empty());
+    let ports: Vec<u16> = overriding.filter_map(|(&(protocol, port), _)| (protocol == Protocol::Udp).then_some(port)).collect();
+    if ports.is_empty() {
+        return Ok(0);
+    }
+    delete_matching(family, |flow| {
+        let is_foreign = flow.udp_port.is_some_and(|port| ports.contains(&port)) && ingress.subnet_of(flow.reply_source).is_none();
+        // An address is local if it can be bound.
+        is_foreign && UdpSocket::bind((flow.destination, 0)).is_ok()
     })
 }
 

@@ -153,7 +153,7 @@ fn mark_rule(prefix: Prefix) -> String {
 }
 
 /// Returns `None` if iptables is not installed.
-fn list(family: Family, table: &str) -> Result<Option<String>, Error> {
+pub(super) fn list(family: Family, table: &str) -> Result<Option<String>, Error> {
     match program::run(iptables(family), &["--wait", "--table", table, "--list-rules"], "") {
         Err(Error::Run { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
         listing => listing.map(Some),

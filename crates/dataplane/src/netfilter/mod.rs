@@ -1,6 +1,7 @@
 //! Manages nftables, iptables and conntrack: load balancing, isolation and the rules for the host's firewall.
 
 pub(crate) mod conntrack;
+pub(crate) mod docker_rules;
 pub(crate) mod firewall;
 pub(crate) mod isolation;
 pub(crate) mod load_balancer;

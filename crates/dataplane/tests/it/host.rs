@@ -18,7 +18,7 @@ const ENTRY: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 /// Node 1 with a task behind port 8080.
 fn published() -> DesiredState {
     let mut state = desired(1, &[(1, ONE)], &[]);
-    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
+    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort::new(80, BTreeSet::from([ONE.into()])))]);
     state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
     state
 }
@@ -81,7 +81,7 @@ fn a_published_port_stays_ours_while_the_agent_restarts() {
     let host = bed.pin("h1");
     assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
     let mut state = published();
-    state.mesh.as_mut().expect("a mesh").ports.insert((Protocol::Tcp, 8081), PublishedPort { target: 80, backends: BTreeSet::new() });
+    state.mesh.as_mut().expect("a mesh").ports.insert((Protocol::Tcp, 8081), PublishedPort::new(80, BTreeSet::new()));
     assert_eq!(bed.planes[0].update(&state).errors, Vec::<String>::new());
     let task = task(&mut bed);
     let server = serve(&task, "one", 80, 4);
@@ -108,6 +108,33 @@ fn a_published_port_stays_ours_while_the_agent_restarts() {
     let report = bed.planes[0].update(&state);
     assert!(report.warnings[1].starts_with("published port 8081/tcp cannot be opened"), "{report:?}");
     client.enter(|| Ok(TcpStream::connect((ENTRY, 8081)))).expect("a namespace").expect("a connection to the other program");
+}
+
+#[test]
+fn an_overriding_port_wins_over_dockers_rules_while_it_has_a_backend() {
+    let mut bed = Testbed::new();
+    let client = bed.external_client();
+    let host = bed.pin("h1");
+    let _dockerd = host.enter(|| Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a namespace");
+    sh(&host, &format!("for chain in PREROUTING OUTPUT; do iptables -w -t nat -A $chain -p tcp --dport 8080 -j DNAT --to {HOST}:81; done"));
+    let with_backends = |backends: &[Ipv4Addr]| {
+        let mut state = published();
+        let port = PublishedPort { target: 80, backends: backends.iter().map(|task| (*task).into()).collect(), overrides_docker: true };
+        state.mesh.as_mut().expect("a mesh").ports.insert((Protocol::Tcp, 8080), port);
+        state
+    };
+    assert_eq!(bed.planes[0].ensure(&with_backends(&[])).errors, Vec::<String>::new());
+    let task = task(&mut bed);
+    let servers = [serve(&task, "ours", 80, 4), serve(&host, "dockers", 81, 2)];
+    // The last step ends the override while dockerd still holds the port.
+    for (state, expected, warnings) in [(with_backends(&[ONE]), "ours", 0), (with_backends(&[]), "dockers", 0), (published(), "ours", 1)] {
+        let report = bed.planes[0].update(&state);
+        assert_eq!((report.errors.len(), report.warnings.len()), (0, warnings), "{report:?}");
+        for from in [&client, &host] {
+            assert_eq!(query(from, (ENTRY, 8080)).split(' ').next(), Some(expected));
+        }
+    }
+    servers.into_iter().for_each(|server| server.join().expect("a server that does not panic"));
 }
 
 /// Runs a shell command in a namespace and returns its output.

@@ -36,7 +36,7 @@ fn dual(node: u16) -> DesiredState {
     let tasks = BTreeSet::from([v6(3).into(), v6(4).into()]);
     network.services.insert(v6(2).into(), tasks.clone());
     let backends = tasks.into_iter().chain([ONE.into(), TWO.into()]).collect();
-    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends })]);
+    let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort::new(80, backends))]);
     desired.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
     desired
 }

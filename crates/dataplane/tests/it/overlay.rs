@@ -157,7 +157,7 @@ fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     let host = bed.pin("h1");
     let holder = host.enter(|| Ok(std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080)).expect("a free port"))).expect("a listener");
     let mut state = desired(1, &[(1, ONE)], &[]);
-    let published = |port| ((Protocol::Tcp, port), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) });
+    let published = |port| ((Protocol::Tcp, port), PublishedPort::new(80, BTreeSet::from([ONE.into()])));
     state.mesh = Some(Mesh { network: NET.into(), ports: BTreeMap::from([published(8080), published(8081)]), snat_address: None });
     let report = bed.planes[0].ensure(&state);
     assert_eq!((report.errors.len(), report.warnings.len()), (0, 1), "{report:?}");
@@ -201,7 +201,7 @@ fn a_published_port_preserves_the_client_address_on_both_nodes() {
     let tasks = [(1, ONE), (2, TWO)];
     let state = |node: u16| {
         let mut state = desired(node, &tasks, &[(VIP, &[ONE, TWO])]);
-        let published = PublishedPort { target: 80, backends: BTreeSet::from([ONE.into(), TWO.into()]) };
+        let published = PublishedPort::new(80, BTreeSet::from([ONE.into(), TWO.into()]));
         let ports = BTreeMap::from([((Protocol::Tcp, 8080), published)]);
         state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
         state
@@ -285,7 +285,7 @@ fn one_source_port_towards_two_nodes_yields_two_connections() {
     }
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = desired(node, &[(1, ONE)], &[]);
-        let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort { target: 80, backends: BTreeSet::from([ONE.into()]) })]);
+        let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort::new(80, BTreeSet::from([ONE.into()])))]);
         state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
         assert_eq!(plane.ensure(&state).errors, Vec::<String>::new());
     }

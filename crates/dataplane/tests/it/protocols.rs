@@ -25,7 +25,7 @@ fn ensure_network(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv
     for (node, plane) in (1..).zip(&mut bed.planes) {
         let mut state = desired(node, tasks, services);
         let backends: BTreeSet<IpAddr> = services.iter().flat_map(|(_, tasks)| tasks.iter().map(|task| IpAddr::V4(*task))).collect();
-        let ports = BTreeMap::from([((Protocol::Udp, 5353), PublishedPort { target: 53, backends })]);
+        let ports = BTreeMap::from([((Protocol::Udp, 5353), PublishedPort::new(53, backends))]);
         state.mesh = is_ingress.then(|| Mesh { network: NET.into(), ports, snat_address: None });
         let report = plane.ensure(&state);
         assert_eq!((report.errors, report.warnings), (vec![], vec![]));
@@ -199,7 +199,7 @@ fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
     let prefix = bed.prefix(1);
     let mut publish = |ports: &[u16], backends: &[Ipv4Addr]| {
         let mut state = desired(1, &[(1, ONE), (2, TWO)], &[]);
-        let to = || PublishedPort { target: 53, backends: backends.iter().map(|task| IpAddr::V4(*task)).collect() };
+        let to = || PublishedPort::new(53, backends.iter().map(|task| IpAddr::V4(*task)).collect());
         let ports = ports.iter().map(|port| ((Protocol::Udp, *port), to())).collect();
         state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
         assert_eq!(bed.planes[0].ensure(&state).errors, Vec::<String>::new());

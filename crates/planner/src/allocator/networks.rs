@@ -18,8 +18,8 @@ const POOL_DEFAULT: &str = "10.0.0.0/8";
 /// Docker's default prefix length for allocated subnets.
 const SUBNET_SIZE_DEFAULT: u8 = 24;
 const SUBNET_SIZE_IPV6: u8 = 64;
-/// Docker's range of allocated VNIs.
-const VNIS: std::ops::RangeInclusive<u32> = 4096..=VXLAN_ID_MAX;
+/// Docker counts from 4096. Its swarm may run on the same hosts, and may leave rules and devices for its VNIs behind.
+const VNIS: std::ops::RangeInclusive<u32> = (1 << 20)..=VXLAN_ID_MAX;
 /// A removed network stays stored at least this long, because unreachable nodes may still carry it.
 const REMOVED_RETENTION: Duration = Duration::from_secs(60);
 

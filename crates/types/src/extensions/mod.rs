@@ -5,6 +5,7 @@
 mod devices;
 pub mod host_access;
 pub mod placement;
+pub(crate) mod port_handover;
 pub mod schedule;
 pub mod sidecar;
 pub mod volumes;

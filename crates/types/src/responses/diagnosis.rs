@@ -1,7 +1,7 @@
 //! Defines the response of `GET /swarm/networks/diagnose`, which compares the observed and desired network state of each node. Docker has
 //! no such endpoint.
 
-use crate::{Finding, NetworkId, NodeId};
+use crate::{Finding, NetworkId, NodeId, PortHandover};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,6 +19,9 @@ pub struct NodeDiagnosis {
     /// The number of externally changed entries that the agent has repaired since it started.
     pub repaired: u64,
     pub networks: Vec<NetworkDiagnosis>,
+    /// The handovers that the node has applied, by the name of the service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_handovers: BTreeMap<String, PortHandover>,
     /// Only for `swarm doctor`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<Finding>,

@@ -31,6 +31,9 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// The leader merges the findings of this check into one.
+    pub const ADOPTION: &str = "adoption";
+
     #[must_use]
     pub fn ok(check: &str, message: impl Into<String>) -> Self {
         Self { check: check.to_owned(), message: message.into(), ..Self::default() }
@@ -44,6 +47,13 @@ impl Finding {
     #[must_use]
     pub fn error(check: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { severity: Severity::Error, ..Self::warning(check, message, advice) }
+    }
+
+    #[must_use]
+    pub fn unfinished_adoption(message: impl Into<String>) -> Self {
+        const ADVICE: &str =
+            "On a manager, run `swarm adopt` to move Docker's services, and then `swarm adopt finish` or `swarm adopt undo`";
+        Self::warning(Self::ADOPTION, message, ADVICE)
     }
 
     #[must_use]

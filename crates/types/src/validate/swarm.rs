@@ -1,6 +1,6 @@
 //! Completes and validates the cluster spec.
 
-use crate::{Nanos, ProxySpec, SwarmSpec};
+use crate::{Nanos, PortHandover, ProxySpec, SwarmSpec};
 
 /// The only valid name of a cluster spec.
 const NAME: &str = "default";
@@ -31,6 +31,8 @@ pub enum InvalidSwarmSpec {
     Proxy(&'static str),
     #[error("invalid settings of the API port: {0}")]
     Api(&'static str),
+    #[error("a label {}SERVICE must be standby or override", PortHandover::LABEL_PREFIX)]
+    PortHandover,
 }
 
 /// Fills every unset field with its default. The cluster stores and shows this form.
@@ -69,6 +71,9 @@ pub fn check_swarm(spec: &SwarmSpec) -> Result<(), InvalidSwarmSpec> {
     }
     if spec.dispatcher.join_timeout.is_some_and(|timeout| timeout < 0) {
         return Err(InvalidSwarmSpec::JoinTimeout);
+    }
+    if spec.labels.iter().any(|(name, value)| name.starts_with(PortHandover::LABEL_PREFIX) && value.parse::<PortHandover>().is_err()) {
+        return Err(InvalidSwarmSpec::PortHandover);
     }
     check_api(spec)?;
     spec.proxy.as_deref().map_or(Ok(()), check_proxy)

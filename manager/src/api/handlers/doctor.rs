@@ -16,7 +16,7 @@ use swarm_planner::{SLOW_START, is_slow_start};
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, Service, State, Task};
 use swarm_template::human;
-use swarm_types::{Finding, NodeState, TaskState, Timestamp};
+use swarm_types::{Finding, Labels, NodeState, PortHandover, TaskState, Timestamp};
 
 /// The default lifetime of a node certificate. It leaves time for a rotation that waits for nodes that are down.
 const ROOT_DAYS_MIN: u64 = 90;
@@ -38,7 +38,21 @@ pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult
         let of_node = reported.unwrap_or_else(|| vec![describe_silent_node(node, now)]);
         findings.extend(of_node.into_iter().map(|finding| finding.on_node(id, &node.api.description.hostname)));
     }
+    merge_adoption(&mut findings, &require_cluster(state)?.api.spec.labels);
     json(StatusCode::OK, &findings)
+}
+
+/// Replaces the nodes' warnings about Docker's swarm with one for the cluster.
+fn merge_adoption(findings: &mut Vec<Finding>, cluster_labels: &Labels) {
+    let of_nodes = findings.extract_if(.., |finding| finding.check == Finding::ADOPTION);
+    let mut hosts: Vec<_> = of_nodes.map(|finding| finding.hostname).collect();
+    hosts.sort();
+    if !hosts.is_empty() {
+        findings.push(Finding::unfinished_adoption(format!("dockerd is in its own swarm mode on {}", hosts.join(", "))));
+    } else if cluster_labels.keys().any(|name| name.starts_with(PortHandover::LABEL_PREFIX)) {
+        let message = "the nodes still leave published ports unreserved for Docker's swarm";
+        findings.push(Finding::warning(Finding::ADOPTION, message, "Run `swarm adopt finish`"));
+    }
 }
 
 pub(in crate::api) fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
@@ -160,6 +174,19 @@ mod tests {
             |days: u64| check_root(ca.roots().pem(), Timestamp::from_system(ca.roots().not_after() - Duration::from_secs(days * 86_400)));
         assert_eq!([90, 89, 0].map(|days| check(days).severity), [Severity::Ok, Severity::Warning, Severity::Error]);
         assert_eq!(check(12).message, "the root certificate has 12 days left");
+    }
+
+    #[test]
+    fn an_unfinished_adoption_is_one_warning() {
+        let merge = |hosts: &[&str], labels: &Labels| {
+            let mut findings = hosts.iter().map(|host| Finding::unfinished_adoption("").on_node(None, host)).collect();
+            merge_adoption(&mut findings, labels);
+            Vec::from_iter(findings.into_iter().map(|finding| finding.message))
+        };
+        let labels = Labels::from([(PortHandover::label("web"), "override".to_owned())]);
+        assert_eq!(merge(&["h2", "h1"], &labels), ["dockerd is in its own swarm mode on h1, h2"]);
+        assert_eq!(merge(&[], &labels).len(), 1);
+        assert!(merge(&[], &Labels::new()).is_empty());
     }
 
     #[test]

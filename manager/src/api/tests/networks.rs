@@ -46,14 +46,14 @@ async fn a_network_gets_the_next_subnet_and_identifier_and_reads_back_as_dockers
             "Name": "blue", "Id": first, "Scope": "swarm", "Driver": "overlay", "EnableIPv4": true, "EnableIPv6": false,
             "IPAM": {"Driver": "default", "Options": null, "Config": [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]},
             "Internal": false, "Attachable": false, "Ingress": false, "ConfigFrom": {"Network": ""}, "ConfigOnly": false,
-            "Containers": null, "Options": {"com.docker.network.driver.overlay.vxlanid_list": "4096"}, "Labels": {"a": "1"},
+            "Containers": null, "Options": {"com.docker.network.driver.overlay.vxlanid_list": "1048576"}, "Labels": {"a": "1"},
             "Created": network["Created"],
         });
         assert_eq!(network, expected);
     }
     let (_, green) = world.get("/networks/green").await;
     assert_eq!(green.pointer("/IPAM/Config/0/Subnet"), Some(&json!("10.0.1.0/24")));
-    assert_eq!(green["Options"], json!({"com.docker.network.driver.overlay.vxlanid_list": "4097"}));
+    assert_eq!(green["Options"], json!({"com.docker.network.driver.overlay.vxlanid_list": "1048577"}));
     let (status, body) = world.get("/networks/BLUE").await;
     assert_eq!((status, message(&body)), (StatusCode::NOT_FOUND, "network BLUE not found"));
 }
@@ -61,7 +61,7 @@ async fn a_network_gets_the_next_subnet_and_identifier_and_reads_back_as_dockers
 #[tokio::test]
 async fn an_explicit_subnet_and_vni_are_kept_and_reserved() {
     let world = World::new();
-    let options = json!({"com.docker.network.driver.mtu": "1400", "com.docker.network.driver.overlay.vxlanid_list": "4096"});
+    let options = json!({"com.docker.network.driver.mtu": "1400", "com.docker.network.driver.overlay.vxlanid_list": "1048576"});
     let body = with(with(subnet("wide", "10.0.0.0/16"), "/Options", options), "/Attachable", json!(true));
     world.network(&with(body, "/EnableIPv6", json!(true))).await;
     let (_, wide) = world.get("/networks/wide").await;
@@ -71,7 +71,7 @@ async fn an_explicit_subnet_and_vni_are_kept_and_reserved() {
     world.network(&overlay("next")).await;
     let (_, next) = world.get("/networks/next").await;
     assert_eq!(next.pointer("/IPAM/Config/0/Subnet"), Some(&json!("10.1.0.0/24")));
-    assert_eq!(next["Options"], json!({"com.docker.network.driver.overlay.vxlanid_list": "4097"}));
+    assert_eq!(next["Options"], json!({"com.docker.network.driver.overlay.vxlanid_list": "1048577"}));
 }
 
 #[tokio::test]
@@ -103,9 +103,9 @@ async fn invalid_networks_get_dockers_errors() {
             rpc("InvalidArgument", "ingress network cannot be attachable"),
         ),
         (
-            option("com.docker.network.driver.overlay.vxlanid_list", "4096"),
+            option("com.docker.network.driver.overlay.vxlanid_list", "1048576"),
             400,
-            rpc("InvalidArgument", "vxlan id 4096 is already in use by network blue"),
+            rpc("InvalidArgument", "vxlan id 1048576 is already in use by network blue"),
         ),
     ];
     for (body, status, text) in cases {
@@ -165,7 +165,7 @@ async fn only_an_unused_network_is_removed_and_frees_its_name_and_subnet() {
     assert_ne!(again, id);
     let (_, blue) = world.get("/networks/blue").await;
     let vni = "/Options/com.docker.network.driver.overlay.vxlanid_list";
-    assert_eq!(blue.pointer(vni), Some(&json!("4097")), "a VNI that nodes may still use is not reused");
+    assert_eq!(blue.pointer(vni), Some(&json!("1048577")), "a VNI that nodes may still use is not reused");
 }
 
 #[tokio::test]

@@ -16,8 +16,8 @@ use std::{
 use swarm_protocol::{DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NodeNetwork, TaskAttachment};
 use swarm_state::{Event, Key, Network, Node, Object, Service, State, Task};
 use swarm_types::{
-    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PublishMode, ROUTE_LABEL,
-    ServiceId, SharedSpec, TaskId, TaskState,
+    EndpointMode, NetworkAttachmentConfig, NetworkId, NodeId, OPTION_ENCRYPTED, OPTION_MTU, PortConfig, PortHandover, PublishMode,
+    ROUTE_LABEL, ServiceId, SharedSpec, SwarmSpec, TaskId, TaskState,
 };
 use task_aliases::{short_id, task_aliases};
 
@@ -84,9 +84,7 @@ impl ChangedRows {
                     self.networks.insert(*id);
                 }
             }
-            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) if old.api.spec.proxy != new.api.spec.proxy => {
-                self.nodes.extend(state.nodes().map(|node| node.id()));
-            }
+            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => self.add_settings(&old.api.spec, &new.api.spec, state),
             (Key::Node(id), old, new) => {
                 let data_path_of = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|node| data_path(state, node));
                 if data_path_of(old) != data_path_of(new) {
@@ -94,6 +92,18 @@ impl ChangedRows {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Adds the rows that depend on the changed settings of the cluster.
+    fn add_settings(&mut self, old: &SwarmSpec, new: &SwarmSpec, state: &State) {
+        if old.proxy != new.proxy {
+            self.nodes.extend(state.nodes().map(|node| node.id()));
+        }
+        if let Some(ingress) = state.ingress().filter(|_| old.labels != new.labels) {
+            let has_changed = |name: &str| PortHandover::of(&old.labels, name) != PortHandover::of(&new.labels, name);
+            let changed = state.services().filter(|service| has_changed(&service.current.spec.name));
+            self.services.extend(changed.map(|service| (ingress.id, service.id)));
         }
     }
 
@@ -316,6 +326,7 @@ fn service_on(state: &State, network: NetworkId, service: &Service) -> Option<Ne
         vips,
         ports: ports.cloned().collect(),
         is_guest: guest.is_some(),
+        port_handover: state.cluster().filter(|_| is_ingress).and_then(|cluster| PortHandover::of(&cluster.api.spec.labels, &spec.name)),
     })
 }
 
