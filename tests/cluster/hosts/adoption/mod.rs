@@ -25,6 +25,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a run that is killed in a switch continues", a_killed_run_continues),
     ("finish restarts no task and leaves nothing of Docker's swarm", finish_leaves_nothing),
     ("the old stack files still deploy", old_stack_files_deploy),
+    ("a promoted worker uses port 2377 too, and the doctor finds nothing", the_doctor_finds_nothing),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -124,16 +125,7 @@ fn finish_leaves_nothing(cluster: &Cluster) -> Result<()> {
         find /var/lib -maxdepth 2 -path '/var/lib/swarm-adopt/*.json'";
     let leftovers = on_each_host(cluster, leftovers)?;
     ensure!(leftovers.iter().all(String::is_empty), "left on the hosts: {leftovers:?}");
-    for number in [1, 2] {
-        let address = &cluster.node(number)?["ManagerStatus"]["Addr"];
-        ensure!(*address == format!("{}:2377", cluster.host(number).ip()), "h{number} has the address {address}");
-        cluster.host(3).connect((cluster.host(number).ip(), 2377), TIMEOUT)?;
-    }
-    cluster.until("a clean report of the doctor", TIMEOUT, || {
-        let report = swarm_stdout(cluster, "doctor")?;
-        ensure!(report.ends_with("warnings: 0, errors: 0"), "{report}");
-        Ok(())
-    })
+    [1, 2].into_iter().try_for_each(|number| cluster.testbed().connect_from_outside((cluster.host(number).ip(), 2377)).map(drop))
 }
 
 fn old_stack_files_deploy(cluster: &Cluster) -> Result<()> {
@@ -145,6 +137,21 @@ fn old_stack_files_deploy(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name spare --secret spare {server} -h /run/secrets"))?;
     expect_secret(cluster, 8082, "spare")?;
     expect_adopted(cluster)
+}
+
+fn the_doctor_finds_nothing(cluster: &Cluster) -> Result<()> {
+    // The doctor warns about two managers.
+    swarm_stdout(cluster, "node promote h3")?;
+    cluster.wait_ready(3, 0)?;
+    for host in cluster.testbed().hosts() {
+        let address = &cluster.node(host.number())?["ManagerStatus"]["Addr"];
+        ensure!(*address == format!("{}:2377", host.ip()), "{} has the address {address}", host.hostname());
+    }
+    cluster.until("a clean report of the doctor", TIMEOUT, || {
+        let report = swarm_stdout(cluster, "doctor")?;
+        ensure!(report.ends_with("warnings: 0, errors: 0"), "{report}");
+        Ok(())
+    })
 }
 
 fn expect_adopted(cluster: &Cluster) -> Result<()> {
