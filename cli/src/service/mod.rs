@@ -9,7 +9,7 @@ mod exec;
 mod extensions;
 pub(crate) mod flags;
 mod inspect;
-mod logs;
+pub(crate) mod logs;
 pub(crate) mod ls;
 pub(crate) mod payloads;
 pub(crate) mod pin;

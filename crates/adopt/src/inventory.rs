@@ -13,6 +13,7 @@ pub const HELPER_LABEL: &str = "swarm.adopt.helper";
 #[derive(Debug, Clone)]
 pub struct Inventory {
     pub cluster: ClusterId,
+    pub has_external_ca: bool,
     /// The manager on which the command runs.
     pub local_node: NodeId,
     pub nodes: Vec<Node>,
@@ -150,8 +151,10 @@ impl EngineContainer {
         self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/')).unwrap_or(&self.id)
     }
 
+    /// The labels alone prove nothing, because a committed image passes them on.
     pub(crate) fn is_standalone(&self) -> bool {
-        self.labels.get("com.docker.swarm.task.id").is_none_or(String::is_empty) && !self.labels.contains_key(HELPER_LABEL)
+        self.labels.get("com.docker.swarm.task.id").is_none_or(|task| task.is_empty() || !self.name().ends_with(task))
+            && !self.labels.contains_key(HELPER_LABEL)
     }
 
     #[must_use]

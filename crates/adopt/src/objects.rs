@@ -4,6 +4,7 @@ use crate::inventory::{Choices, Inventory};
 use crate::plan::{ContainerPlan, PayloadPlan, Remarks, ServicePlan, VolumePlan};
 use crate::service::{AGENT_SOCKET, is_docker_socket};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use swarm_types::{
     Availability, DRIVER_OVERLAY, ENGINE_NETWORKS, Network, NetworkCreate, Node, NodeState, OPTION_ENCRYPTED, OPTION_VXLAN_IDS, Payload,
     PayloadSpec, Role, SCOPE_SWARM, validate::check_network,
@@ -38,9 +39,14 @@ fn swarm_networks(inventory: &Inventory) -> impl Iterator<Item = &Network> {
 
 pub(crate) fn plan_networks(inventory: &Inventory, remarks: &mut Remarks) -> Vec<NetworkCreate> {
     let mut networks: Vec<_> = swarm_networks(inventory).cloned().map(convert_network).collect();
-    networks.sort_by_key(|network| (!network.ingress, network.name.clone()));
-    for network in &networks {
+    networks.sort_by_key(|network| (network.ingress, network.name.clone()));
+    for network in &mut networks {
         let object = format!("network {}", network.name);
+        // Our ingress network gets a route in each host.
+        if network.ingress && inventory.nodes.iter().any(|node| contains_node(network, node)) {
+            network.ipam = None;
+            remarks.note(&object, "gets another subnet, because Docker's contains the address of a host.");
+        }
         if let Err(error) = check_network(network.clone()) {
             remarks.block(&object, format!("{error}. Replace the network in Docker."));
         }
@@ -55,6 +61,13 @@ pub(crate) fn plan_networks(inventory: &Inventory, remarks: &mut Remarks) -> Vec
         }
     }
     networks
+}
+
+fn contains_node(network: &NetworkCreate, node: &Node) -> bool {
+    let manager = node.manager_status.as_ref().and_then(|status| status.addr.parse::<SocketAddr>().ok());
+    let address = manager.map(|address| address.ip()).or(node.status.addr.parse().ok());
+    let mut subnets = network.ipam.iter().flat_map(|ipam| &ipam.config).filter_map(|config| config.subnet.parse::<ipnet::IpNet>().ok());
+    address.is_some_and(|address| subnets.any(|subnet| subnet.contains(&address)))
 }
 
 fn convert_network(mut network: Network) -> NetworkCreate {
@@ -100,7 +113,7 @@ pub(crate) fn plan_secrets(inventory: &Inventory, choices: &Choices, are_copied:
         if secret.spec.templating.is_some() {
             remarks.note(&object, TEMPLATE_NOTE);
         }
-        secrets.push(PayloadPlan { docker_id: secret.id.to_string(), spec: secret.spec.clone(), file });
+        secrets.push(PayloadPlan { docker_id: secret.id.to_string(), created_at: secret.created_at, spec: secret.spec.clone(), file });
     }
     secrets.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     secrets
@@ -115,7 +128,7 @@ pub(crate) fn plan_configs(inventory: &Inventory, remarks: &mut Remarks) -> Vec<
             remarks.note(&format!("config {}", config.spec.name), TEMPLATE_NOTE);
         }
         let spec = PayloadSpec { data: Payload::default(), ..config.spec.clone() };
-        configs.push(PayloadPlan { docker_id: config.id.to_string(), spec, file: None });
+        configs.push(PayloadPlan { docker_id: config.id.to_string(), created_at: config.created_at, spec, file: None });
     }
     configs.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     configs
@@ -128,9 +141,13 @@ pub(crate) fn plan_containers(inventory: &Inventory, remarks: &mut Remarks) -> V
         let attached = &container.network_settings.networks;
         let networks =
             swarm_networks(inventory).filter(|network| attached.contains_key(&network.name) || attached.contains_key(&network.id));
-        let networks = networks.map(|network| network.name.clone()).collect();
+        let networks: Vec<_> = networks.collect();
+        let object = format!("container {name} on {}", inventory.hostname(node));
+        for Network { name, .. } in networks.iter().filter(|network| network.driver != DRIVER_OVERLAY) {
+            remarks.block(&object, format!("its network {name} is no overlay. Disconnect it now, and connect it again afterwards."));
+        }
+        let networks = networks.iter().map(|network| network.name.clone()).collect();
         if container.mounts.iter().any(|mount| is_docker_socket(&mount.source)) {
-            let object = format!("container {name} on {}", inventory.hostname(node));
             remarks.note(&object, format!("keeps Docker's socket. If it reads services, create it again with {AGENT_SOCKET}."));
         }
         containers.push(ContainerPlan { node, id: container.id.clone(), name, is_running: container.is_running(), networks });

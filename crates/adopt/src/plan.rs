@@ -1,23 +1,26 @@
 //! Says what the adoption does with each object. All ids are Docker's. A plan holds no token, and no data of a secret or config.
 
+use crate::inventory::DockerTask;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
 };
-use swarm_types::{ClusterId, Mount, NetworkCreate, Node, NodeId, PayloadSpec, ServiceId, ServiceSpec, Version};
+use swarm_types::{ClusterId, Mount, NetworkCreate, Node, NodeId, PayloadSpec, ServiceId, ServiceSpec, TaskId, Timestamp, Version};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
     pub docker_cluster: ClusterId,
     /// The local manager comes first, then the other managers, then the workers. Host names are unique.
     pub nodes: Vec<Node>,
-    /// Includes the ingress network.
+    /// The ingress network is the last, because it may need a free subnet.
     pub networks: Vec<NetworkCreate>,
     pub secrets: Vec<PayloadPlan>,
     pub configs: Vec<PayloadPlan>,
     /// In the order of their moves.
     pub groups: Vec<Group>,
+    /// The services that an earlier run has moved. Their plans describe what Docker keeps of them.
+    pub moved: BTreeSet<ServiceId>,
     pub volumes: Vec<VolumePlan>,
     /// The standalone containers that are on no network of the swarm.
     pub untouched_containers: Vec<ContainerPlan>,
@@ -67,8 +70,23 @@ pub struct ServicePlan {
     pub volumes: Vec<SlotVolume>,
     /// Mounts the anonymous volumes by name. `spec` has them. On a return they replace Docker's mounts with the same targets.
     pub anonymous_mounts: Vec<Mount>,
+    /// The task that has these anonymous volumes. Its successor in Docker would get new ones.
+    pub anonymous_task: Option<TaskId>,
     /// Whether the service gets our socket in the place of Docker's.
     pub uses_socket: bool,
+}
+
+impl ServicePlan {
+    /// Whether the tasks that run in Docker now use the data that the plan has found.
+    #[must_use]
+    pub fn has_same_data(&self, tasks: &[DockerTask]) -> bool {
+        let is_in_place = |task: &DockerTask| match self.slots.get(&task.slot) {
+            Some(node) => task.node_id == Some(*node),
+            None => task.slot == 0 || task.node_id.is_some_and(|node| self.data_nodes.contains(&node)),
+        };
+        let mut running = tasks.iter().filter(|task| task.is_running());
+        self.data_nodes.is_empty() || running.all(|task| is_in_place(task) && self.anonymous_task.is_none_or(|id| id == task.id))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +121,7 @@ pub struct ContainerPlan {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PayloadPlan {
     pub docker_id: String,
+    pub created_at: Timestamp,
     /// Has no data.
     pub spec: PayloadSpec,
     /// Supplies the value of a secret.

@@ -18,6 +18,9 @@ pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<
     }
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     check_choices(inventory, choices, &services, &mut remarks);
+    if inventory.has_external_ca {
+        remarks.note("cluster", "gets a root certificate of its own. Return to the external CA with `swarm ca --rotate` after `finish`.");
+    }
     let containers = objects::plan_containers(inventory, &mut remarks);
     let (containers, untouched_containers) = containers.into_iter().partition(|container| !container.networks.is_empty());
     Plan {
@@ -28,6 +31,7 @@ pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<
         configs: objects::plan_configs(inventory, &mut remarks),
         volumes: objects::plan_volumes(inventory, choices, &services),
         groups: groups::form_groups(inventory, services, containers),
+        moved: moved.clone(),
         untouched_containers,
         remarks,
     }

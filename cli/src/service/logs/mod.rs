@@ -1,7 +1,7 @@
 //! `service logs`: streams the logs of a service or a task.
 
 mod prefix;
-pub(super) mod stream;
+pub(crate) mod stream;
 
 use crate::cli::Cli;
 use crate::command_line::values::boolean;

@@ -39,6 +39,7 @@ pub(crate) fn plan_service(inventory: &Inventory, choices: &Choices, json: &Valu
         calls: BTreeSet::new(),
         volumes: Vec::new(),
         anonymous_mounts: Vec::new(),
+        anonymous_task: None,
         uses_socket: false,
     };
     let tasks = activity::current_tasks(inventory, &service);

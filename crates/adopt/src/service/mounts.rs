@@ -34,6 +34,7 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
     if !choices.renew_anonymous_volumes.contains(&draft.plan.spec.name) {
         name_anonymous_volumes(draft, &mut mounts, &containers);
     }
+    draft.plan.anonymous_task = running.first().filter(|_| !draft.plan.anonymous_mounts.is_empty()).map(|task| task.id);
     draft.container().mounts = mounts;
 }
 

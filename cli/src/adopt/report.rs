@@ -1,0 +1,101 @@
+//! Prints a plan.
+
+use crate::error::CliResult;
+use crate::output::{escape_control, print};
+use std::collections::BTreeSet;
+use swarm_adopt::{ContainerPlan, Handover, PayloadPlan, Plan, ServicePlan, VolumePlan};
+use swarm_template::docker::align_tabs;
+use swarm_types::{NetworkCreate, Node};
+
+pub(super) fn print_plan(plan: &Plan) -> CliResult {
+    let groups = || (1..).zip(&plan.groups);
+    let services = groups().flat_map(|(number, group)| group.services.iter().map(move |service| service_row(plan, number, service)));
+    let moving =
+        groups().flat_map(|(number, group)| group.containers.iter().map(move |container| container_row(plan, Some(number), container)));
+    let containers = moving.chain(plan.untouched_containers.iter().map(|container| container_row(plan, None, container)));
+    let sections = [
+        table(["NODE", "ACTION"], plan.nodes.iter().map(node_row)),
+        table(["NETWORK", "DRIVER", "ACTION"], plan.networks.iter().map(network_row)),
+        table(["SECRET", "ACTION"], plan.secrets.iter().map(payload_row)),
+        table(["CONFIG", "ACTION"], plan.configs.iter().map(payload_row)),
+        table(["VOLUME", "NODE", "ACTION"], plan.volumes.iter().map(|volume| volume_row(plan, volume))),
+        table(["SERVICE", "GROUP", "TASKS", "ACTION", "INTERRUPTION"], services),
+        table(["CONTAINER", "GROUP", "NODE", "ACTION", "INTERRUPTION"], containers),
+        list("Notes", &plan.remarks.notes),
+        list("Blockers", &plan.remarks.blockers),
+    ];
+    print(&sections.concat())
+}
+
+pub(super) fn refuse_blockers(plan: &Plan) -> CliResult {
+    match plan.remarks.blockers.len() {
+        0 => Ok(()),
+        1 => Err("resolve the blocker, and run the command again".into()),
+        count => Err(format!("resolve the {count} blockers, and run the command again").into()),
+    }
+}
+
+fn node_row(node: &Node) -> [String; 2] {
+    let labels = node.spec.labels.iter().map(|(name, value)| format!(", {name}={value}"));
+    [node.description.hostname.clone(), format!("join as a {} ({}{})", node.spec.role, node.spec.availability, String::from_iter(labels))]
+}
+
+fn network_row(network: &NetworkCreate) -> [String; 3] {
+    let subnets = join(network.ipam.iter().flat_map(|ipam| &ipam.config).map(|config| config.subnet.clone()));
+    [network.name.clone(), network.driver.clone(), if subnets.is_empty() { "copy".into() } else { format!("copy with {subnets}") }]
+}
+
+fn payload_row(payload: &PayloadPlan) -> [String; 2] {
+    [payload.spec.name.clone(), payload.file.as_ref().map_or("copy".into(), |file| format!("read from {}", file.display()))]
+}
+
+fn volume_row(plan: &Plan, volume: &VolumePlan) -> [String; 3] {
+    let action = if volume.users.is_empty() { "keep, unused".into() } else { format!("keep for {}", join(volume.users.iter().cloned())) };
+    [volume.name.clone(), plan.hostname(volume.node), action]
+}
+
+fn service_row(plan: &Plan, group: usize, service: &ServicePlan) -> [String; 5] {
+    let name = service.spec.name.clone();
+    if plan.moved.contains(&service.docker_id) {
+        return [name, group.to_string(), "-".into(), "none, has moved".into(), "none".into()];
+    }
+    let hosts = join(service.data_nodes.iter().map(|node| plan.hostname(*node)));
+    let start = if hosts.is_empty() { "start".into() } else { format!("start on {hosts}") };
+    let (action, interruption) = match &service.handover {
+        Handover::Overlap => (format!("{start}, then stop in Docker"), "none".into()),
+        Handover::StopFirst { reason } => (format!("stop in Docker, then {start}"), format!("one restart ({reason})")),
+        Handover::Idle => ("create without a task".into(), "none".into()),
+    };
+    [name, group.to_string(), service.running_tasks.to_string(), action, interruption]
+}
+
+fn container_row(plan: &Plan, group: Option<usize>, container: &ContainerPlan) -> [String; 5] {
+    let action = group.map_or("keep".into(), |_| format!("reconnect to {}", container.networks.join(", ")));
+    let interruption = if group.is_some() && container.is_running { "open connections end" } else { "none" };
+    [
+        container.name.clone(),
+        group.map_or("-".into(), |number| number.to_string()),
+        plan.hostname(container.node),
+        action,
+        interruption.into(),
+    ]
+}
+
+fn join(texts: impl Iterator<Item = String>) -> String {
+    Vec::from_iter(texts.collect::<BTreeSet<_>>()).join(", ")
+}
+
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: String = rows.map(|row| row.map(|cell| one_line(&cell)).join("\t") + "\n").collect();
+    if rows.is_empty() { rows } else { align_tabs(&format!("{}\n{rows}", header.join("\t"))) + "\n" }
+}
+
+fn list(title: &str, items: &BTreeSet<String>) -> String {
+    let lines: String = items.iter().map(|item| format!("- {}\n", one_line(item))).collect();
+    if lines.is_empty() { lines } else { format!("{title}:\n{lines}\n") }
+}
+
+/// A worker chooses some of the names, and must not add a line to the plan.
+fn one_line(text: &str) -> String {
+    escape_control(text).replace(['\n', '\t'], " ")
+}
