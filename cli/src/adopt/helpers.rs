@@ -42,7 +42,7 @@ pub(super) async fn remove_helpers(hosts: &SwarmHosts) -> CliResult {
     on_each(hosts.iter(), async |host| retry("remove the helper containers", async || remove_from(host).await).await).await.map(drop)
 }
 
-async fn remove_from(host: &SwarmHost) -> CliResult {
+pub(super) async fn remove_from(host: &SwarmHost) -> CliResult {
     for container in list_containers(host).await? {
         if container.labels.contains_key(HELPER_LABEL) && container.name().starts_with("swarm-adopt-") {
             ensure_deleted(host.docker.delete(&format!("/containers/{}", container.id)).query("force", "1")).await?;

@@ -3,7 +3,6 @@
 use super::members::{ensure_worker, read_members};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::adopt::retry::{require, retry};
-use crate::adopt::standalone::remove_helpers;
 use crate::error::CliResult;
 use serde_json::Value;
 use swarm_types::{LocalNodeState, NodeState, Role};
@@ -11,7 +10,6 @@ use swarm_types::{LocalNodeState, NodeState, Role};
 /// The local manager leaves last, so an interrupted run still finds the cluster.
 pub(in crate::adopt) async fn dissolve(hosts: &SwarmHosts) -> CliResult {
     let local = hosts.local();
-    on_each(hosts.iter(), remove_helpers).await?;
     // An interrupted adoption may have installed only some agents.
     let memberships = on_each(hosts.iter(), async |host| Ok(swarm_hosts::observe(&host.host).await?.agent)).await?;
     if memberships[0].as_ref().is_none_or(|info| info.local_node_state == LocalNodeState::Inactive) {

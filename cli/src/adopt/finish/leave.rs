@@ -3,9 +3,10 @@
 use super::check::{FinishRecord, check_containers, check_services};
 use crate::adopt::cluster::ensure_worker;
 use crate::adopt::containers::ensure_deleted;
+use crate::adopt::helpers;
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::adopt::retry::{require, retry};
-use crate::adopt::standalone::{ensure_placeholder_networks, remove_helpers};
+use crate::adopt::standalone::ensure_placeholder_networks;
 use crate::error::CliResult;
 use crate::output::print_line;
 use swarm_types::{LocalNodeState, Node};
@@ -36,7 +37,7 @@ async fn leave(host: &SwarmHost, record: &FinishRecord) -> CliResult {
             let path = format!("/containers/{}", task.id);
             retry("remove the container of an old task", async || ensure_deleted(host.docker.delete(&path)).await).await?;
         }
-        remove_helpers(host).await?;
+        retry("remove the helper containers", async || helpers::remove_from(host).await).await?;
         // dockerd can time out and stay a member.
         retry("leave Docker's swarm", async || {
             if !has_left().await? {

@@ -5,6 +5,7 @@
 
 use super::record::{ContainerRecord, Direction, endpoints_of, inspect};
 use crate::adopt::containers::{ensure_deleted, list_containers};
+use crate::adopt::helpers::{ensure_image, program_directories};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::adopt::retry::retry;
 use crate::error::CliResult;
@@ -13,32 +14,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::HELPER_LABEL;
 use swarm_client::Client;
 
-/// Has no files. A helper runs the host's `sleep`, so it needs no registry.
-const IMAGE: &str = "swarm-adopt-sleep";
-const EMPTY_TAR: &[u8] = &[0; 1024];
-const HELPER_KIND: &str = "network";
-
 /// Prepares a switch. It must precede the tasks and virtual addresses of the target, which could take a fixed address.
-pub(in crate::adopt) async fn reserve(hosts: &SwarmHosts, records: &[ContainerRecord], direction: Direction) -> CliResult {
+pub(in crate::adopt) async fn reserve(hosts: &SwarmHosts, all: &[ContainerRecord], direction: Direction) -> CliResult {
     let reserved = on_each(hosts.iter(), async |host| {
-        let records = || records.iter().filter(|record| record.node == host.record.docker_node_id);
-        for network in records().flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
+        let node = host.record.docker_node_id;
+        let records = all.iter().filter(|record| record.node == node);
+        for network in records.flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
             ensure_helper(host, &host.docker, &format!("swarm-adopt-network-{network}"), network, &Value::Null).await?;
         }
-        // A stopped container holds no address, and several may have the same one.
-        for record in records().filter(|record| record.was_running) {
+        for (record, network) in list_reservations(all, direction).into_iter().filter(|(record, _)| record.node == node) {
             let Some(inspected) = inspect(host, &record.id).await? else { continue };
-            let at_target = endpoints_of(&inspected).filter(|endpoint| endpoint.is_ours() == (direction == Direction::ToSwarm));
-            let at_target: Vec<_> = at_target.map(|endpoint| endpoint.network().to_owned()).collect();
-            for (network, config) in record.endpoints.iter().filter(|(name, config)| has_fixed_address(config) && !at_target.contains(name))
-            {
+            if !endpoints_of(&inspected).any(|endpoint| endpoint.network() == network && endpoint.is_at_target(direction)) {
                 let name = address_helper_name(record, network, direction);
-                ensure_helper(host, direction.target(host), &name, network, &config["IPAMConfig"]).await?;
+                ensure_helper(host, direction.target(host), &name, network, &record.endpoints[network]["IPAMConfig"]).await?;
             }
         }
         Ok(())
     });
     reserved.await.map(drop)
+}
+
+/// Returns the endpoints with a fixed address. The address of a stopped container may belong to another container, or to a task of Docker.
+fn list_reservations(records: &[ContainerRecord], direction: Direction) -> Vec<(&ContainerRecord, &String)> {
+    let stopped = records.iter().filter(|record| !record.was_running && direction == Direction::ToSwarm);
+    let mut addresses = BTreeSet::new();
+    let mut reservations = Vec::new();
+    for record in records.iter().filter(|record| record.was_running).chain(stopped) {
+        for (network, config) in &record.endpoints {
+            if has_fixed_address(config) && addresses.insert((network, config["IPAMConfig"].to_string())) {
+                reservations.push((record, network));
+            }
+        }
+    }
+    reservations
 }
 
 /// Also removes the helper of an interrupted move in the other direction.
@@ -49,15 +57,6 @@ pub(super) async fn release_address(host: &SwarmHost, record: &ContainerRecord, 
         }
     }
     Ok(())
-}
-
-pub(in crate::adopt) async fn remove_helpers(host: &SwarmHost) -> CliResult {
-    for container in list_containers(host).await? {
-        if container.labels.get(HELPER_LABEL).is_some_and(|kind| kind == HELPER_KIND) && container.name().starts_with("swarm-adopt-") {
-            retry("remove a helper container", async || remove_container(host, &container.id).await).await?;
-        }
-    }
-    ensure_deleted(host.docker.delete(&format!("/images/{IMAGE}"))).await
 }
 
 /// Creates the networks that the containers name as their network mode. `docker_networks` maps ids to names.
@@ -109,24 +108,16 @@ async fn ensure_helper(host: &SwarmHost, socket: &Client, name: &str, network: &
 }
 
 async fn create_helper(host: &SwarmHost, socket: &Client, name: &str, network: &str, addresses: &Value) -> CliResult {
-    if host.docker.get(&format!("/images/{IMAGE}/json")).finish().await.is_err() {
-        host.docker
-            .post("/images/create")
-            .queries([("fromSrc", "-"), ("repo", IMAGE)])
-            .body("application/x-tar", EMPTY_TAR)
-            .finish()
-            .await?;
-    }
-    let directories = host.host.run("for path in /bin /lib /lib64 /usr; do [ ! -d $path ] || echo $path; done").await?;
+    let directories = program_directories(host).await?;
     let body = json!({
-        "Image": IMAGE,
+        "Image": ensure_image(host).await?,
         "Cmd": ["sleep", i32::MAX.to_string()],
         "User": "65534:65534",
         "StopSignal": "SIGKILL",
-        "Labels": {HELPER_LABEL: HELPER_KIND, "traefik.enable": "false"},
+        "Labels": {HELPER_LABEL: "network", "traefik.enable": "false"},
         "HostConfig": {
             "NetworkMode": network,
-            "Binds": directories.lines().map(|path| format!("{path}:{path}:ro")).collect::<Vec<_>>(),
+            "Binds": directories.iter().map(|path| format!("{path}:{path}:ro")).collect::<Vec<_>>(),
             "CapDrop": ["ALL"],
             "SecurityOpt": ["no-new-privileges", "label=disable"],
             "RestartPolicy": {"Name": "always"},

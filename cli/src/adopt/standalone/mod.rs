@@ -6,6 +6,6 @@ mod helpers;
 mod record;
 mod switch;
 
-pub(super) use helpers::{ensure_placeholder_networks, remove_helpers, reserve};
+pub(super) use helpers::{ensure_placeholder_networks, reserve};
 pub(super) use record::{ContainerRecord, Direction, observe};
 pub(super) use switch::switch;

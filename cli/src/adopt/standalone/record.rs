@@ -116,7 +116,11 @@ pub(super) fn endpoints_of(inspected: &Value) -> impl Iterator<Item = Endpoint<'
 }
 
 impl Endpoint<'_> {
-    pub(super) fn is_ours(&self) -> bool {
+    pub(super) fn is_at_target(&self, direction: Direction) -> bool {
+        self.is_ours() == (direction == Direction::ToSwarm)
+    }
+
+    fn is_ours(&self) -> bool {
         self.settings["DriverOpts"][ATTACHMENT_OPTION].is_string()
     }
 

@@ -29,7 +29,7 @@ async fn switch_container(host: &SwarmHost, record: &ContainerRecord, direction:
         // A connect that fails can leave its entry behind.
         let is_complete = |endpoint: &Endpoint<'_>| {
             let is_attached = endpoint.settings["EndpointID"] != "" || state["Running"] == false || state["Restarting"] == true;
-            is_attached && endpoint.is_ours() == (direction == Direction::ToSwarm)
+            is_attached && endpoint.is_at_target(direction)
         };
         let (complete, obsolete): (Vec<_>, Vec<_>) =
             endpoints_of(&inspected).filter(|endpoint| endpoint.network() == network).partition(is_complete);
@@ -38,7 +38,7 @@ async fn switch_container(host: &SwarmHost, record: &ContainerRecord, direction:
             host.docker.post(&format!("/containers/{id}/stop")).finish().await?;
         }
         // Both networks have the same subnet, so the old one goes first.
-        for endpoint in obsolete.iter().filter(|endpoint| endpoint.is_ours() != (direction == Direction::ToSwarm)) {
+        for endpoint in obsolete.iter().filter(|endpoint| !endpoint.is_at_target(direction)) {
             host.docker
                 .post(&format!("/networks/{}/disconnect", endpoint.key))
                 .json(&json!({"Container": id, "Force": true}))
