@@ -25,7 +25,7 @@ pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
     let policy = service.spec.task_template.restart_policy.as_ref();
     let condition = policy.map_or(RestartCondition::Any, |policy| policy.condition);
     let may_finish = condition != RestartCondition::Any || policy.is_some_and(|policy| policy.max_attempts > Some(0));
-    let live = draft.tasks.iter().filter(|task| !task.status.state.is_terminal()).count() as u64;
+    let live = draft.tasks.iter().filter(|task| !task.status.state.is_terminal() || awaits_restart(task, condition)).count() as u64;
     let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     if draft.replicas() == Some(0) {
         draft.plan.handover = Handover::Idle;
@@ -50,6 +50,11 @@ pub(super) fn plan_activity(draft: &mut ServiceDraft, service: &Service) {
         draft.plan.running_tasks = running.min(desired);
         number_slots(draft);
     }
+}
+
+/// Docker changes the desired state when it has decided on a successor.
+fn awaits_restart(task: &DockerTask, condition: RestartCondition) -> bool {
+    task.desired_state <= TaskState::Running && task.status.state != TaskState::Complete && condition != RestartCondition::None
 }
 
 fn check_update(draft: &mut ServiceDraft, service: &Service) {
