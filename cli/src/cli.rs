@@ -52,6 +52,8 @@ pub(crate) struct Cli {
     pub(crate) api: Api,
     /// From `config.json`.
     pub(crate) config: ConfigFile,
+    /// Holds `config.json` and the contexts.
+    pub(crate) config_dir: PathBuf,
     /// Name of the Docker context in use.
     pub(crate) context: String,
     /// The `host:port` of an endpoint with TLS.
@@ -97,7 +99,7 @@ impl Cli {
         }
         let client = Client::with_options(endpoint, ClientOptions { version, headers: headers.into_iter().collect() });
         let context = context_name(&flags, &environment, &config).to_owned();
-        Ok(Self { tls_address, api: Api { client, version_pinned: version.is_some() }, context, config })
+        Ok(Self { tls_address, api: Api { client, version_pinned: version.is_some() }, context, config, config_dir: dir })
     }
 }
 

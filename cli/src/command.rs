@@ -6,6 +6,7 @@ use crate::cli::{Cli, GlobalFlags};
 use crate::command_line::{self, Invocation, PositionalArgs};
 use crate::doctor::{self, DoctorArgs};
 use crate::error::{CliError, CliResult};
+use crate::host::{self, HostCommand};
 use crate::inspect_any::{self, InspectArgs};
 use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
@@ -42,6 +43,9 @@ enum RootCommand {
     /// Manage Swarm nodes
     #[command(subcommand, override_usage = "COMMAND")]
     Node(NodeCommand),
+    /// Manage hosts over SSH
+    #[command(subcommand, override_usage = "COMMAND")]
+    Host(HostCommand),
     /// Manage Swarm services
     #[command(subcommand, override_usage = "COMMAND")]
     Service(ServiceCommand),
@@ -190,6 +194,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Reconnect(args) => swarm_cmd::reconnect(args, invocation, &cli).await,
             RootCommand::Doctor(args) => doctor::run(&args, invocation, &cli).await,
             RootCommand::Node(command) => node::run(command, invocation, &cli).await,
+            RootCommand::Host(command) => host::run(command, invocation, &cli).await,
             RootCommand::Service(command) => service::run(command, invocation, &cli).await,
             RootCommand::Stack(command) => stack::run(command, invocation, &cli).await,
             RootCommand::Secret(command) => payload::run_secret(command, invocation, &cli).await,

@@ -1,6 +1,6 @@
 //! `doctor`: prints the findings of the agent's checks, one per line.
 
-use crate::cli::Cli;
+use crate::cli::{Api, Cli};
 use crate::color;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
@@ -13,7 +13,7 @@ use swarm_types::{Finding, Severity};
 /// The exit code if there are warnings and no errors.
 const EXIT_WARNINGS: u8 = 2;
 
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Debug, Default)]
 pub(crate) struct DoctorArgs {
     /// Also show the checks that passed
     #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
@@ -30,12 +30,21 @@ pub(crate) struct DoctorArgs {
 
 pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
+    report(args, &cli.api).await
+}
+
+/// Prints the findings for the whole cluster. Only errors fail the command.
+pub(crate) async fn check_cluster(api: &Api) -> CliResult {
+    report(&DoctorArgs::default(), api).await.or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+}
+
+async fn report(args: &DoctorArgs, api: &Api) -> CliResult {
     let is_json = match args.format.as_deref() {
         None | Some("text") => false,
         Some("json") => true,
         Some(other) => return Err(CliError::flags(format!("invalid format {other:?}: use text or json"))),
     };
-    let findings = fetch_findings(cli, if args.local == Some(true) { "local" } else { "cluster" }).await?;
+    let findings = fetch_findings(api, if args.local == Some(true) { "local" } else { "cluster" }).await?;
     let mut findings = findings.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
     findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
     for finding in findings.iter().filter(|finding| args.all == Some(true) || finding.severity != Severity::Ok) {
@@ -60,15 +69,15 @@ pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -
 
 /// Prints the problems of a new node. They do not fail the command, because the node is in the swarm already.
 pub(crate) async fn warn_of_setup_problems(cli: &Cli) {
-    match fetch_findings(cli, "setup").await {
+    match fetch_findings(&cli.api, "setup").await {
         Ok(findings) => findings.iter().flatten().for_each(|finding| warn(&format_line(finding))),
         Err(error) => warn(&format!("WARNING: could not check this node: {error}")),
     }
 }
 
 /// Returns `None` if the daemon has no checks, as dockerd does.
-async fn fetch_findings(cli: &Cli, scope: &str) -> CliResult<Option<Vec<Finding>>> {
-    let text = cli.api.find_text(&format!("/swarm/doctor?scope={scope}")).await?;
+async fn fetch_findings(api: &Api, scope: &str) -> CliResult<Option<Vec<Finding>>> {
+    let text = api.find_text(&format!("/swarm/doctor?scope={scope}")).await?;
     text.map(|text| serde_json::from_str(&text)).transpose().map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
 }
 

@@ -11,6 +11,7 @@ mod command;
 mod command_line;
 mod doctor;
 mod error;
+mod host;
 mod inspect_any;
 mod json_patch;
 mod network;

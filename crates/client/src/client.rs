@@ -90,6 +90,10 @@ impl Client {
         Client { inner: Arc::new(Inner { endpoint, headers, pinned: options.version, negotiated: OnceCell::new(), pool }) }
     }
 
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.inner.endpoint
+    }
+
     /// Returns the pinned API version, or else the newest that both sides support. A successful negotiation is cached.
     pub async fn version(&self) -> Result<ApiVersion, ClientError> {
         if let Some(pinned) = self.inner.pinned {

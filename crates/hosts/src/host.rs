@@ -4,6 +4,7 @@ use crate::concurrency::for_each_host;
 use crate::destination::Destination;
 use crate::error::HostError;
 use crate::shell::{Session, Shell, with_timeout};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
@@ -39,6 +40,9 @@ impl Host {
 
     /// Logs in to several hosts at once. The hosts that need a prompt follow one at a time.
     pub async fn connect_all(destinations: &[Destination]) -> Vec<Result<Self, HostError>> {
+        // Each host needs about twenty descriptors. If the limit stays, the error appears when a process starts.
+        let limit = getrlimit(Resource::Nofile);
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
         let attempts = for_each_host(destinations, |destination| Shell::connect(destination, false)).await;
         let mut hosts = Vec::new();
         for (destination, attempt) in destinations.iter().zip(attempts) {

@@ -3,14 +3,30 @@
 //! Scripts and API requests travel on standard input, so a command line never contains a token. Each helper process and temporary
 //! directory ends when its standard input closes, so a killed client leaves none behind.
 
+mod addresses;
+mod archive;
+mod checks;
 mod concurrency;
 mod destination;
 mod error;
+mod facts;
 mod host;
+mod membership;
+mod package;
+mod probe;
+mod requirements;
+mod roles;
 mod shell;
 
+pub use addresses::choose_address;
+pub use checks::{Candidate, CheckOptions, CheckedHost, check_hosts};
 pub use concurrency::for_each_host;
 pub use destination::{Destination, SSH_LABEL};
 pub use error::{HostError, collect_all};
+pub use facts::{EngineFacts, HostFacts, PackageFormat, observe};
 pub use host::Host;
+pub use membership::{ensure_node_labels, ensure_ready_with_labels, init_swarm, join_swarm};
+pub use package::{Package, StagedPackage};
+pub use probe::serve_probe;
+pub use roles::count_new_managers;
 pub use swarm_client::quote;

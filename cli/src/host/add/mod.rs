@@ -1,0 +1,112 @@
+//! `host add`: installs Swarm on hosts and makes them nodes. It keeps no journal: each run plans from the state of the hosts.
+
+mod flags;
+mod plan;
+mod target;
+
+pub(super) use flags::{AddArgs, EXAMPLES};
+
+use super::context::{grant_socket_access, write_context};
+use super::progress::Progress;
+use crate::cli::Cli;
+use crate::command_line::Invocation;
+use crate::doctor;
+use crate::error::{CliError, CliResult};
+use crate::output::{escape_control, print, print_line, warn};
+use plan::{HostPlan, Plan, build_plan};
+use swarm_hosts::{Candidate, ensure_ready_with_labels, for_each_host, init_swarm, join_swarm};
+use swarm_types::Role;
+use target::TargetSwarm;
+
+pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.hosts)?;
+    let destinations = args.destinations()?;
+    print_line("Checking the hosts.")?;
+    let plan = build_plan(&destinations, args, cli).await.map_err(|error| format!("{error}\nNo host was changed."))?;
+    print(&escape_control(&plan.render()))?;
+    let Plan { target, hosts, context } = plan;
+    for Candidate { host, role, .. } in hosts.iter().filter(|host| host.node.is_some()).map(|host| &host.checked.candidate) {
+        if args.role.is_some_and(|requested| requested != *role) {
+            warn(&format!("WARNING: {} stays a {role}. `swarm node update --role` changes the role of a member.", host.name()));
+        }
+    }
+    if args.dry_run == Some(true) {
+        return Ok(());
+    }
+    print_line("")?;
+    // The context comes first. After an interruption it keeps a run with other hosts from creating a second swarm.
+    if let Some(context) = context.as_ref().filter(|context| !context.exists) {
+        write_context(&context.name, &context.destination, cli)?;
+    }
+    let target = add_hosts(&hosts, target).await.map_err(|error| format!("{error}\nRun the command again to continue."))?;
+    // The hosts remove their copies of the package.
+    drop(hosts);
+    print_line("")?;
+    let health = doctor::check_cluster(&target.api).await;
+    if let Some(context) = context.filter(|context| context.name != cli.context) {
+        print_line(&format!("\nTo use this swarm with swarm and docker, run:\n\n    export DOCKER_CONTEXT={}", context.name))?;
+    }
+    health
+}
+
+/// A host that fails does not stop the others, unless it was to create the swarm.
+async fn add_hosts(hosts: &[HostPlan], target: Option<TargetSwarm>) -> CliResult<TargetSwarm> {
+    let progress = &Progress::new(hosts.iter().map(|plan| plan.checked.candidate.host.name()));
+    let record_failure = |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
+    let installed = for_each_host(hosts, async |plan| install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan));
+    let mut installed = installed.await;
+    let target = match target {
+        Some(target) => target,
+        None => match async { create_swarm(installed.remove(0)?, progress).await }.await {
+            Ok(target) => target,
+            Err(error) => {
+                record_failure(&hosts[0]);
+                let errors = [error].into_iter().chain(installed.into_iter().filter_map(Result::err));
+                return Err(CliError::join(errors.collect()).expect_err("the list has an error"));
+            }
+        },
+    };
+    let joined = for_each_host(installed, async |plan| {
+        let plan = plan?;
+        join(plan, &target, progress).await.inspect_err(|_| record_failure(plan))
+    });
+    CliError::join(joined.await.into_iter().filter_map(Result::err).collect())?;
+    Ok(target)
+}
+
+async fn install(plan: &HostPlan, progress: &Progress) -> CliResult {
+    let host = &plan.checked.candidate.host;
+    plan.checked.ensure_installed(|text| progress.set(host.name(), text)).await?;
+    if plan.context_user.is_some() {
+        grant_socket_access(host).await?;
+    }
+    Ok(())
+}
+
+async fn create_swarm(plan: &HostPlan, progress: &Progress) -> CliResult<TargetSwarm> {
+    let Candidate { host, address, .. } = &plan.checked.candidate;
+    progress.set(host.name(), "creating the swarm");
+    let node_id = init_swarm(host, *address).await?;
+    ensure_ready_with_labels(host.agent(), node_id, &plan.missing_labels).await?;
+    progress.set(host.name(), "ready as a manager");
+    TargetSwarm::of_manager(host).await
+}
+
+async fn join(plan: &HostPlan, target: &TargetSwarm, progress: &Progress) -> CliResult {
+    let Candidate { host, address, role, .. } = &plan.checked.candidate;
+    let node_id = if let Some(node) = &plan.node {
+        node.id
+    } else {
+        progress.set(host.name(), "joining");
+        let token = if *role == Role::Manager { &target.tokens.manager } else { &target.tokens.worker };
+        let id = join_swarm(host, *address, &target.manager_addresses(), token).await?;
+        if target.nodes.iter().any(|node| node.id == id) {
+            return Err(host.error(format!("it reports the id of the existing node {id}")).into());
+        }
+        id
+    };
+    let ready = ensure_ready_with_labels(target.api.client(), node_id, &plan.missing_labels).await;
+    ready.map_err(|error| host.error(error))?;
+    progress.set(host.name(), &format!("ready as a {role}"));
+    Ok(())
+}

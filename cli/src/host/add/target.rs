@@ -1,0 +1,72 @@
+//! Finds the swarm that the hosts join.
+
+use crate::cli::{Api, Cli};
+use crate::error::{CliError, CliResult};
+use std::net::SocketAddr;
+use std::time::Duration;
+use swarm_client::{DEFAULT_SOCKET, Endpoint};
+use swarm_hosts::{Host, HostFacts};
+use swarm_types::{JoinTokens, Node, Reachability, Swarm};
+
+/// Covers a login and an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) struct TargetSwarm {
+    /// Reaches a manager.
+    pub(super) api: Api,
+    /// Names the context or the host behind `api`.
+    pub(super) source: String,
+    pub(super) swarm: Swarm,
+    pub(super) tokens: JoinTokens,
+    pub(super) nodes: Vec<Node>,
+}
+
+impl TargetSwarm {
+    /// Returns `None` if the client's daemon is dockerd or is in no swarm. A daemon that cannot tell is an error, because the hosts would
+    /// otherwise form a second swarm.
+    pub(super) async fn of_current_context(cli: &Cli, hosts: &[(Host, HostFacts)]) -> CliResult<Option<Self>> {
+        let endpoint = cli.api.client().endpoint().to_string();
+        if endpoint == Endpoint::local().to_string() && !std::path::Path::new(DEFAULT_SOCKET).exists() {
+            return Ok(None);
+        }
+        let source = if cli.context == "default" { endpoint.clone() } else { format!("the context {:?}", cli.context) };
+        // After an interruption the context may name a host that has no agent yet, or whose login still needs sudo.
+        let client = match hosts.iter().find(|(host, _)| endpoint == format!("ssh://{}{DEFAULT_SOCKET}", host.name())) {
+            Some((_, facts)) if facts.membership().is_none() => return Ok(None),
+            Some((host, _)) => host.agent(),
+            None => cli.api.client(),
+        };
+        let api = Api::new(client.clone());
+        let read = async {
+            let is_ours = client.ping().await?.swarm != "inactive" && api.find_text("/swarm/doctor?scope=setup").await?.is_some();
+            if is_ours { Self::read(api, &source).await.map(Some) } else { Ok(None) }
+        };
+        let advice = "Select a manager with --context, or ignore the current context with --new.";
+        with_timeout(read).await.map_err(|error| format!("could not read the swarm of {source}: {error}\n{advice}").into())
+    }
+
+    pub(super) async fn of_manager(host: &Host) -> CliResult<Self> {
+        with_timeout(Self::read(Api::new(host.agent().clone()), host.name())).await.map_err(|error| error.context(host.name()))
+    }
+
+    async fn read(api: Api, source: &str) -> CliResult<Self> {
+        let mut swarm: Swarm = api.get("/swarm").await?;
+        let tokens = swarm.join_tokens.take().filter(|tokens| !tokens.worker.is_empty()).ok_or("only an admin may add hosts")?;
+        Ok(Self { nodes: api.get("/nodes").await?, api, source: source.into(), swarm, tokens })
+    }
+
+    /// The reachable managers, with the leader first.
+    pub(super) fn manager_addresses(&self) -> Vec<SocketAddr> {
+        let mut managers: Vec<_> = self.nodes.iter().filter_map(|node| node.manager_status.as_ref()).collect();
+        managers.sort_by_key(|manager| !manager.leader);
+        managers
+            .iter()
+            .filter(|manager| manager.reachability == Reachability::Reachable)
+            .filter_map(|manager| manager.addr.parse().ok())
+            .collect()
+    }
+}
+
+async fn with_timeout<T>(read: impl Future<Output = CliResult<T>>) -> CliResult<T> {
+    tokio::time::timeout(READ_TIMEOUT, read).await.map_err(|_| CliError::new("the daemon does not respond"))?
+}

@@ -1,0 +1,26 @@
+//! The `host` commands, which reach the hosts over SSH.
+
+mod add;
+mod context;
+pub(crate) mod progress;
+
+use crate::cli::Cli;
+use crate::command_line::Invocation;
+use crate::error::CliResult;
+
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum HostCommand {
+    /// Install Swarm on hosts, and create or join a swarm
+    #[command(override_usage = "[OPTIONS] [USER@]HOST[:PORT]...", after_help = add::EXAMPLES)]
+    Add(add::AddArgs),
+    /// Test ports for "host add". Should not be invoked manually
+    #[command(hide = true, override_usage = " ")]
+    Probe,
+}
+
+pub(crate) async fn run(command: HostCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
+    match command {
+        HostCommand::Add(args) => add::run(&args, invocation, cli).await,
+        HostCommand::Probe => Ok(swarm_hosts::serve_probe().await?),
+    }
+}

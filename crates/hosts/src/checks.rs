@@ -1,0 +1,199 @@
+//! Checks all hosts before the first change. Only a [`CheckedHost`] can get its first installation.
+
+use crate::concurrency::for_each_host;
+use crate::error::{HostError, collect_all};
+use crate::facts::{HostFacts, observe_engine};
+use crate::host::Host;
+use crate::membership::MANAGER_PORT;
+use crate::package::{Package, StagedPackage};
+use crate::probe::{Port, Probe, ProbeRequest};
+use crate::requirements::{find_engine_problem, find_problems};
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use swarm_types::Role;
+
+const DATA_PATH_PORT: u16 = 4789;
+const WIREGUARD_PORT: u16 = 51820;
+
+/// A host that is a node or will become one.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub host: Host,
+    pub facts: HostFacts,
+    pub role: Role,
+    /// The address at which the other nodes reach it.
+    pub address: IpAddr,
+}
+
+#[derive(Clone, Debug)]
+pub struct CheckOptions {
+    /// `None` selects the programs beside the running one.
+    pub package: Option<PathBuf>,
+    pub manager_port: u16,
+    pub data_path_port: u16,
+    /// The managers that run already.
+    pub managers: Vec<SocketAddr>,
+    /// Accepts a dockerd in swarm mode.
+    pub beside_docker_swarm: bool,
+    pub skip_ports: bool,
+}
+
+impl Default for CheckOptions {
+    fn default() -> Self {
+        Self {
+            package: None,
+            manager_port: MANAGER_PORT,
+            data_path_port: DATA_PATH_PORT,
+            managers: Vec::new(),
+            beside_docker_swarm: false,
+            skip_ports: false,
+        }
+    }
+}
+
+pub struct CheckedHost {
+    pub candidate: Candidate,
+    /// `None` if the agent runs.
+    package: Option<StagedPackage>,
+    beside_docker_swarm: bool,
+}
+
+/// Returns the hosts in their order, or all problems. It writes only to temporary directories.
+pub async fn check_hosts(candidates: Vec<Candidate>, options: &CheckOptions) -> Result<Vec<CheckedHost>, HostError> {
+    let beside_docker_swarm = options.beside_docker_swarm;
+    let mut errors = Vec::new();
+    let mut distinct: Vec<Candidate> = Vec::new();
+    for candidate in candidates {
+        if let Some(conflict) = distinct.iter().find_map(|other| find_conflict(&candidate, other, options)) {
+            errors.push(candidate.host.error(conflict));
+            continue;
+        }
+        errors.extend(find_problems(&candidate.facts, beside_docker_swarm).iter().map(|problem| candidate.host.error(problem)));
+        distinct.push(candidate);
+    }
+    distinct.retain(|Candidate { facts, .. }| facts.agent.is_some() || (facts.has_systemd && !facts.has_stored_membership));
+    let needs_package = options.package.is_some() || distinct.iter().any(|candidate| candidate.facts.agent.is_none());
+    let package = match needs_package.then(|| Package::locate(options.package.as_deref())).transpose() {
+        Ok(package) => package,
+        Err(error) => return collect_all(errors.into_iter().chain([error]).map(Err).collect()),
+    };
+    let mut results = for_each_host(distinct, async |candidate| {
+        let package = match &package {
+            Some(package) if candidate.facts.agent.is_none() => Some(package.stage(&candidate.host, &candidate.facts).await?),
+            _ => None,
+        };
+        Ok(CheckedHost { candidate, package, beside_docker_swarm })
+    })
+    .await;
+    let hosts: Vec<&CheckedHost> = results.iter().flatten().collect();
+    if !options.skip_ports && hosts.iter().any(|host| host.is_new()) {
+        errors.extend(check_ports(&hosts, options).await.err());
+    }
+    results.extend(errors.into_iter().map(Err));
+    collect_all(results)
+}
+
+fn find_conflict(candidate: &Candidate, other: &Candidate, options: &CheckOptions) -> Option<String> {
+    let name = other.host.name();
+    if candidate.facts.identity == other.facts.identity {
+        Some(format!("it is the same host as {name}"))
+    } else if options.beside_docker_swarm || (candidate.facts.membership().is_some() && other.facts.membership().is_some()) {
+        // Existing nodes keep their names and addresses.
+        None
+    } else if candidate.facts.hostname == other.facts.hostname {
+        Some(format!("{name} also has the hostname {}; change one with `hostnamectl set-hostname`", other.facts.hostname))
+    } else {
+        (candidate.address == other.address).then(|| format!("{name} also has the address {}; use --advertise-addr", other.address))
+    }
+}
+
+/// A UDP port that is in use cannot answer, so only `swarm doctor` tests it.
+async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(), HostError> {
+    let started = for_each_host(hosts, async |host| {
+        let program = host.package.as_ref().map_or("swarm".into(), StagedPackage::program);
+        let mut probe = Probe::start(&host.candidate.host, &program).await?;
+        let busy = probe.request(&ProbeRequest::Listen(host.new_ports(options))).await?;
+        Ok((probe, busy))
+    });
+    let (mut probes, busy): (Vec<Probe>, Vec<Vec<Port>>) = collect_all(started.await)?.into_iter().unzip();
+    let mut errors = Vec::new();
+    let mut targets: Vec<Port> = options.managers.iter().copied().map(Port::Tcp).collect();
+    for (host, busy) in hosts.iter().zip(&busy) {
+        targets.extend(host.new_ports(options).into_iter().filter(|port| !busy.contains(port)));
+        let is_in_docker_swarm =
+            !options.beside_docker_swarm && host.candidate.facts.engine.as_ref().is_some_and(|engine| engine.is_in_swarm);
+        if busy.iter().any(|port| matches!(port, Port::Tcp(_))) && !is_in_docker_swarm {
+            errors.push(host.candidate.host.error(format!("another program listens on TCP port {}", options.manager_port)));
+        }
+    }
+    let reached = for_each_host(hosts.iter().zip(&mut probes), async |(host, probe)| {
+        let others = targets.iter().copied().filter(|(Port::Tcp(to) | Port::Udp(to))| to.ip() != host.candidate.address);
+        let blocked = probe.request(&ProbeRequest::Reach(others.collect())).await?;
+        if blocked.is_empty() { Ok(()) } else { Err(host.candidate.host.error(describe_blocked(&blocked))) }
+    });
+    errors.extend(collect_all(reached.await).err());
+    errors.extend(collect_all(for_each_host(probes, Probe::stop).await).err());
+    HostError::combine(errors)
+}
+
+fn describe_blocked(ports: &[Port]) -> String {
+    let names = ports.iter().map(|port| match port {
+        Port::Tcp(address) => format!("TCP {address}"),
+        Port::Udp(address) => format!("UDP {address}"),
+    });
+    format!("it cannot reach {}; check the firewalls and the addresses", names.collect::<Vec<_>>().join(", "))
+}
+
+impl CheckedHost {
+    /// Describes what [`CheckedHost::ensure_installed`] changes.
+    pub fn installation_steps(&self) -> Vec<String> {
+        let Some(package) = &self.package else { return Vec::new() };
+        let facts = &self.candidate.facts;
+        let starts_docker = facts.engine.is_none() && facts.programs.contains("dockerd");
+        let steps = [
+            self.missing_software().map(|names| format!("install {names}")),
+            starts_docker.then(|| "start Docker".into()),
+            Some(format!("install Swarm {}", package.version)),
+        ];
+        steps.into_iter().flatten().collect()
+    }
+
+    /// Changes nothing if the agent runs, and never restarts dockerd.
+    pub async fn ensure_installed(&self, report: impl Fn(&str)) -> Result<(), HostError> {
+        let Some(package) = &self.package else { return Ok(()) };
+        let Candidate { host, facts, .. } = &self.candidate;
+        if let Some(names) = self.missing_software() {
+            report(&format!("installing {names}"));
+            package.run_step(&format!("install {names}"), &format!("install_programs {}", facts.missing_programs().join(" "))).await?;
+        }
+        if facts.engine.is_none() {
+            report("starting Docker");
+            package.run_step("start Docker", "start_unit docker.service").await?;
+            if let Some(problem) = find_engine_problem(&observe_engine(host).await?, self.beside_docker_swarm) {
+                return Err(host.error(problem));
+            }
+        }
+        report("installing Swarm");
+        package.install_and_enable().await?;
+        report("installed");
+        Ok(())
+    }
+
+    fn missing_software(&self) -> Option<String> {
+        let mut names = self.candidate.facts.missing_programs();
+        names.iter_mut().filter(|name| name.starts_with("docker")).for_each(|name| *name = "Docker");
+        names.dedup();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    fn is_new(&self) -> bool {
+        self.candidate.facts.membership().is_none()
+    }
+
+    /// The ports that the host opens when it joins.
+    fn new_ports(&self, options: &CheckOptions) -> Vec<Port> {
+        let at = |port| SocketAddr::new(self.candidate.address, port);
+        let manager = (self.candidate.role == Role::Manager).then(|| Port::Tcp(at(options.manager_port)));
+        manager.into_iter().chain([options.data_path_port, WIREGUARD_PORT].map(at).map(Port::Udp)).filter(|_| self.is_new()).collect()
+    }
+}
