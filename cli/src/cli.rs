@@ -101,6 +101,17 @@ impl Cli {
         let context = context_name(&flags, &environment, &config).to_owned();
         Ok(Self { tls_address, api: Api { client, version_pinned: version.is_some() }, context, config, config_dir: dir })
     }
+
+    /// Returns the same configuration with another daemon.
+    pub(crate) fn with_client(&self, client: Client) -> Self {
+        Self {
+            api: Api::new(client),
+            config: self.config.clone(),
+            config_dir: self.config_dir.clone(),
+            context: self.context.clone(),
+            tls_address: None,
+        }
+    }
 }
 
 /// Only a verified TLS server gets a token. An error never repeats the text.

@@ -2,6 +2,7 @@
 
 mod add;
 mod context;
+mod maintenance;
 pub(crate) mod progress;
 
 use crate::cli::Cli;
@@ -13,6 +14,8 @@ pub(crate) enum HostCommand {
     /// Install Swarm on hosts, and create or join a swarm
     #[command(override_usage = "[OPTIONS] [USER@]HOST[:PORT]...", after_help = add::EXAMPLES)]
     Add(add::AddArgs),
+    #[command(flatten)]
+    Maintenance(maintenance::MaintenanceCommand),
     /// Test ports for "host add". Should not be invoked manually
     #[command(hide = true, override_usage = " ")]
     Probe,
@@ -21,6 +24,7 @@ pub(crate) enum HostCommand {
 pub(crate) async fn run(command: HostCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         HostCommand::Add(args) => add::run(&args, invocation, cli).await,
+        HostCommand::Maintenance(command) => maintenance::run(&command, invocation, cli).await,
         HostCommand::Probe => Ok(swarm_hosts::serve_probe().await?),
     }
 }

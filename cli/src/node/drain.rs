@@ -34,7 +34,7 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     wait_until_empty(id, name, cli).await
 }
 
-async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
+pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
     let mut moved = BTreeSet::new();
     while let Some(next) = read_volume_uses(node, cli).await?.into_iter().find(|used| !moved.contains(&used.volume)) {
         let status = start_move(&next.volume, node.as_str(), "", cli).await?;
@@ -53,13 +53,13 @@ pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
 }
 
 /// Docker lacks the endpoint.
-async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
+pub(crate) async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
     Ok(cli.api.find(&format!("/swarm/volume-uses?node={node}")).await?.unwrap_or_default())
 }
 
 /// Succeeds only when the node has reported the end of all its tasks, so that a script may power the host off. SIGINT therefore keeps its
 /// default action.
-pub(super) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
+pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
     let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
     let mut slots = BTreeSet::new();

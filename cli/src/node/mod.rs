@@ -1,11 +1,11 @@
 //! The `node` commands.
 
-mod drain;
+pub(crate) mod drain;
 mod ls;
 mod pretty;
 mod rebalance;
 mod role;
-mod update;
+pub(crate) mod update;
 
 use crate::cli::Cli;
 use crate::command_line::{Invocation, values};

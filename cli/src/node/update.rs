@@ -33,24 +33,24 @@ pub(crate) struct UpdateArgs {
 
 /// The fields of a node that an update needs. The spec stays raw JSON to preserve unknown fields.
 #[derive(Debug, Deserialize)]
-pub(super) struct StoredNode {
+pub(crate) struct StoredNode {
     #[serde(rename = "ID")]
     pub(super) id: NodeId,
     #[serde(rename = "Version")]
     pub(super) version: Version,
     #[serde(rename = "Spec")]
-    pub(super) spec: Map<String, Value>,
+    pub(crate) spec: Map<String, Value>,
     #[serde(rename = "Status", default)]
     pub(super) status: swarm_types::NodeStatus,
 }
 
 /// Reads a node by name or id.
-pub(super) async fn read_node(node: &str, cli: &Cli) -> CliResult<StoredNode> {
+pub(crate) async fn read_node(node: &str, cli: &Cli) -> CliResult<StoredNode> {
     cli.api.get(&format!("/nodes/{}", escape(node))).await
 }
 
 /// Writes the spec back. Fails if the node changed after it was read.
-pub(super) async fn write_node(node: &StoredNode, cli: &Cli) -> CliResult {
+pub(crate) async fn write_node(node: &StoredNode, cli: &Cli) -> CliResult {
     let path = format!("/nodes/{}/update?version={}", node.id, node.version.index);
     cli.api.post_empty(&path, Some(&node.spec)).await
 }

@@ -23,7 +23,7 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "string", value_parser = parse_scope)]
     rollback: Option<RollbackScope>,
     /// Fail the deployment after this time without progress (default 10m)
-    #[arg(long, value_name = "duration", value_parser = parse_seconds)]
+    #[arg(long, value_name = "duration", value_parser = parse::seconds)]
     timeout: Option<u64>,
     #[arg(hide = true)]
     pub(super) stacks: Vec<String>,
@@ -55,13 +55,6 @@ fn parse_scope(text: &str) -> Result<RollbackScope, &'static str> {
 }
 
 /// Rounds a duration up to seconds.
-fn parse_seconds(text: &str) -> Result<u64, String> {
-    match parse::positive_duration(text)?.unsigned_abs().div_ceil(1_000_000_000) {
-        0 => Err("duration cannot be zero".into()),
-        seconds => Ok(seconds),
-    }
-}
-
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
     let request = match &args.plan {
         Some(_) if args.request.conflicts_with_plan() => {

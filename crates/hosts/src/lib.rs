@@ -11,6 +11,7 @@ mod destination;
 mod error;
 mod facts;
 mod host;
+pub mod maintenance;
 mod membership;
 mod package;
 mod probe;

@@ -23,6 +23,14 @@ pub(crate) fn positive_duration(text: &str) -> Result<Nanos, String> {
     }
 }
 
+/// Rounds a duration up to whole seconds.
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+    match positive_duration(text)?.unsigned_abs().div_ceil(1_000_000_000) {
+        0 => Err("duration cannot be zero".into()),
+        seconds => Ok(seconds),
+    }
+}
+
 /// Parses a number of CPUs into nano-CPUs.
 pub(crate) fn cpus(text: &str) -> Result<i64, String> {
     swarm_template::size::nano_cpus(text).map_err(|e| e.to_string())

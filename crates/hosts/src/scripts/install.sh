@@ -66,7 +66,8 @@ start_unit() {
 # Also replaces another build of the same version.
 install_swarm() {
 	case $1 in
-	*.deb) install_packages --reinstall --allow-downgrades "./$1" ;;
+	# Only dpkg can replace a build whose agent has failed to start. Only apt can add a missing dependency.
+	*.deb) when_unlocked dpkg --force-confold --install "$1" || install_packages --reinstall --allow-downgrades "./$1" ;;
 	*.rpm) rpm --upgrade --replacepkgs --replacefiles --oldpackage "$1" ;;
 	*) sh root/install.sh ;;
 	esac

@@ -1,0 +1,11 @@
+//! Decides in which order hosts are removed, upgraded or rebooted, and whether the swarm can do without one. It performs no I/O.
+
+mod drain;
+mod members;
+mod reboot;
+mod versions;
+
+pub use drain::{DataKind, DrainEffects, DrainOutcome, DrainPolicy, LocalData, TaskMove};
+pub use members::{Member, MemberError, RoleOrder, check_removal, check_restart, check_restarts, select_members, sort_members};
+pub use reboot::{REBOOT_LABEL, RebootRecord};
+pub use versions::{HostVersion, VersionError, plan_upgrade};

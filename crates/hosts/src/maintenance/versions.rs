@@ -1,0 +1,103 @@
+//! Applies the rules of `docs/guides/upgrade.md` to the versions of the hosts.
+
+use super::members::RoleOrder;
+use semver::Version;
+
+#[derive(Debug, Clone)]
+pub struct HostVersion {
+    pub name: String,
+    pub version: String,
+    pub is_manager: bool,
+    /// Whether the host gets the package.
+    pub is_selected: bool,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VersionError {
+    #[error("{name} has the invalid version {version:?}")]
+    Invalid { name: String, version: String },
+    #[error("{name} runs {version}, and a swarm may mix only two consecutive minor releases; install the releases in between first")]
+    Gap { name: String, version: Version },
+    #[error("{name} runs {version}, which is newer than the package; --allow-downgrade goes back")]
+    Downgrade { name: String, version: Version },
+    #[error("worker {worker} would run a newer release than manager {manager}; name both hosts")]
+    WorkerAhead { worker: String, manager: String },
+}
+
+/// Returns the order in which the selected hosts get the version `package`.
+pub fn plan_upgrade(hosts: &[HostVersion], package: &str, allow_downgrade: bool) -> Result<RoleOrder, VersionError> {
+    let package = parse_version("the package", package)?;
+    let mut order = RoleOrder::ManagersFirst;
+    let mut releases = Vec::new();
+    for host in hosts {
+        let version = parse_version(&host.name, &host.version)?;
+        if !can_mix(&version, &package) {
+            return Err(VersionError::Gap { name: host.name.clone(), version });
+        }
+        if host.is_selected && version.cmp_precedence(&package).is_gt() {
+            if !allow_downgrade {
+                return Err(VersionError::Downgrade { name: host.name.clone(), version });
+            }
+            order = RoleOrder::WorkersFirst;
+        }
+        let result = if host.is_selected { &package } else { &version };
+        releases.push(((result.major, result.minor), host));
+    }
+    for (release, manager) in releases.iter().filter(|(_, host)| host.is_manager) {
+        let mut ahead = releases.iter().filter(|(other, host)| !host.is_manager && other > release);
+        if let Some((_, worker)) = ahead.find(|(_, worker)| worker.is_selected || manager.is_selected) {
+            return Err(VersionError::WorkerAhead { worker: worker.name.clone(), manager: manager.name.clone() });
+        }
+    }
+    Ok(order)
+}
+
+fn parse_version(name: &str, version: &str) -> Result<Version, VersionError> {
+    Version::parse(version).map_err(|_| VersionError::Invalid { name: name.to_owned(), version: version.to_owned() })
+}
+
+/// The numbers do not show which minor release is the last of its major release, so each may precede the next `X.0`.
+fn can_mix(first: &Version, second: &Version) -> bool {
+    match first.major.abs_diff(second.major) {
+        0 => first.minor.abs_diff(second.minor) <= 1,
+        1 => first.max(second).minor == 0,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first host is the manager. A version after `!` is not selected.
+    fn plan(versions: &str, package: &str, allow_downgrade: bool) -> String {
+        let host = |(index, text): (usize, &str)| HostVersion {
+            name: format!("h{index}"),
+            version: text.trim_start_matches('!').to_owned(),
+            is_manager: index == 0,
+            is_selected: !text.starts_with('!'),
+        };
+        format!("{:?}", plan_upgrade(&Vec::from_iter(versions.split(' ').enumerate().map(host)), package, allow_downgrade))
+    }
+
+    #[test]
+    fn versions_decide_the_order_or_the_refusal() {
+        for (versions, package, allow_downgrade, expected) in [
+            ("0.1.0 0.1.0", "0.1.0", false, "ManagersFirst"),
+            ("0.2.0-rc.1 0.1.3", "0.2.0", false, "ManagersFirst"),
+            ("0.9.0 !0.9.0", "1.0.0", false, "ManagersFirst"),
+            ("!0.1.0 0.1.0", "0.1.1", false, "ManagersFirst"),
+            ("0.2.0 !0.1.0", "0.3.0", false, "Gap"),
+            ("0.3.0", "0.1.0", true, "Gap"),
+            ("0.9.0", "1.1.0", false, "Gap"),
+            ("0.1.10", "0.1.9", false, "Downgrade"),
+            ("0.2.0 0.1.0", "0.1.0", true, "WorkersFirst"),
+            ("!0.1.0 0.1.0", "0.2.0", false, "WorkerAhead"),
+            ("0.2.0 !0.2.0", "0.1.0", true, "WorkerAhead"),
+            ("new", "0.1.0", false, "Invalid"),
+        ] {
+            let result = plan(versions, package, allow_downgrade);
+            assert!(result.contains(expected), "{versions} to {package}: {result}");
+        }
+    }
+}
