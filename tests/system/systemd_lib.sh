@@ -1,4 +1,4 @@
-# Boots Debian with a real systemd in a container. Sourced by systemd.sh and firewalls.sh, in the root of the repository.
+# Boots Debian with a real systemd in a container. Sourced by the scripts beside it, in the root of the repository.
 
 # The container gets a control group of version 2, whatever this machine has mounted.
 with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
