@@ -23,6 +23,13 @@ case " $* " in *" proxy "*)
 	;;
 esac
 
+case " $* " in "  " | *" hosts "*)
+	PATH=$PATH:/usr/sbin
+	{ command -v debootstrap && command -v systemd-nspawn && command -v dpkg-scanpackages; } >/dev/null ||
+		install_packages debootstrap systemd-container dpkg-dev
+	;;
+esac
+
 sh scripts/web.sh
 cargo build --release --locked --workspace
 
