@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, Request, run_with_timeout};
+use swarm_testkit::{Cluster, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, expect_lines, swarm_stdout};
 use swarm_tests::walkthrough::{build_images, repository_root, target_dir};
@@ -17,6 +17,7 @@ use swarm_tests::{TIMEOUT, swarm_info, task_containers_on};
 use application::{Orchestrator, SERVICES, expect_intact, expect_secret, read_traffic, sh};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
+const SIGINT_MASK: u64 = 0b10;
 
 const CHECKS: &[Check<Cluster>] = &[
     ("the plan lists everything and changes nothing", the_plan_changes_nothing),
@@ -92,8 +93,8 @@ fn a_killed_run_continues(cluster: &Cluster) -> Result<()> {
     let log = File::create(&log_path)?;
     let mut child = adopt_command(cluster, &["--yes"]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     cluster.until("the stop of the database", COMMAND_TIMEOUT, || {
-        let service = cluster.host(1).docker_api(&Request::get("/services/ledger_db"))?.json()?;
-        ensure!(service["Spec"]["Mode"]["Replicated"]["Replicas"] == 0 || child.try_wait()?.is_some(), "Docker still wants it to run");
+        let pending = u64::from_str_radix(&sh(cluster, 3, &format!("sed -n 's/^ShdPnd:.//p' /proc/{database}/status"))?, 16)?;
+        ensure!(pending & SIGINT_MASK != 0 || child.try_wait()?.is_some(), "it has not received its stop signal");
         Ok(())
     })?;
     let process = cluster.host(1).processes().into_iter().find(|process| process.parent == child.id());
