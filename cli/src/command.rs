@@ -1,5 +1,6 @@
 //! Defines the command tree and dispatches a command line to its command.
 
+use crate::adopt::{self, AdoptArgs};
 use crate::audit::{self, AuditArgs};
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
@@ -84,6 +85,9 @@ enum RootCommand {
     System(SystemCommand),
     #[command(flatten)]
     Shortcut(SwarmCommand),
+    /// Move a running Docker swarm to Swarm, on the same hosts
+    #[command(override_usage = "[OPTIONS]")]
+    Adopt(AdoptArgs),
     /// Save the state of the swarm to an encrypted file
     #[command(override_usage = "[OPTIONS] FILE|DIRECTORY")]
     Backup(BackupArgs),
@@ -190,6 +194,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
         match command {
             RootCommand::Swarm(command) | RootCommand::Shortcut(command) => swarm_cmd::run(command, invocation, &cli).await,
             RootCommand::Backup(args) => backup::run(&args, invocation, &cli).await,
+            RootCommand::Adopt(args) => adopt::run(&args, invocation, &cli).await,
             RootCommand::Restore(args) => swarm_cmd::restore(&args, invocation, &cli).await,
             RootCommand::Reconnect(args) => swarm_cmd::reconnect(args, invocation, &cli).await,
             RootCommand::Doctor(args) => doctor::run(&args, invocation, &cli).await,

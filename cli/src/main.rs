@@ -3,6 +3,7 @@
 //! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
 //! runs, so its version may differ from the daemon's.
 
+mod adopt;
 mod audit;
 mod backup;
 mod cli;

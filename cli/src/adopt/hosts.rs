@@ -113,10 +113,6 @@ impl SwarmHosts {
     pub(super) fn records(&self) -> Vec<HostRecord> {
         self.iter().map(|host| host.record.clone()).collect()
     }
-
-    pub(super) fn engines(&self) -> BTreeMap<NodeId, Client> {
-        self.iter().map(|host| (host.record.docker_node_id, host.docker.clone())).collect()
-    }
 }
 
 impl SwarmHost {

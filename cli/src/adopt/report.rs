@@ -4,7 +4,7 @@ use crate::error::CliResult;
 use crate::output::{escape_control, print};
 use std::collections::BTreeSet;
 use swarm_adopt::{ContainerPlan, Handover, PayloadPlan, Plan, ServicePlan, VolumePlan};
-use swarm_template::docker::align_tabs;
+use swarm_template::align_tabs;
 use swarm_types::{NetworkCreate, Node};
 
 pub(super) fn print_plan(plan: &Plan) -> CliResult {

@@ -17,6 +17,8 @@ mod objects;
 mod planning;
 mod service;
 
+pub mod transfer;
+
 pub use id_map::{IdMap, MissingObject};
 pub use inventory::{
     Choices, ContainerMount, ContainerNetworks, DockerTask, EngineContainer, EngineInventory, EngineVolume, HELPER_LABEL, Inventory,

@@ -49,6 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "swarm-cli",
         &[
+            "swarm-files",
             "swarm-types",
             "swarm-engine-api",
             "swarm-client",

@@ -1,0 +1,49 @@
+//! Defines the flags that several commands of `adopt` share.
+
+use crate::adopt::{cluster::ClusterFlags, hosts::SshFlags, inventory::ChoiceFlags};
+use crate::command_line::values;
+use crate::error::CliResult;
+use crate::prompt::confirm;
+use crate::service::flags::parse;
+use std::time::Duration;
+
+/// Allows for the pull of a large image, and for several health checks at the default interval.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(clap::Args, Debug)]
+pub(super) struct PlanFlags {
+    #[command(flatten)]
+    pub(super) ssh: SshFlags,
+    #[command(flatten)]
+    pub(super) cluster: ClusterFlags,
+    #[command(flatten)]
+    pub(super) choices: ChoiceFlags,
+    #[arg(hide = true)]
+    pub(super) args: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct MoveFlags {
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
+    yes: Option<bool>,
+    /// Move a group of services back if it is not healthy after this time (default 5m)
+    #[arg(long, value_name = "duration", value_parser = parse::timeout_seconds)]
+    timeout: Option<u64>,
+}
+
+impl MoveFlags {
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs)
+    }
+
+    /// Reads on another thread, so that this one can handle signals.
+    pub(super) async fn require_consent(&self, question: &'static str) -> CliResult {
+        if self.yes == Some(true) || tokio::task::spawn_blocking(|| confirm(question)).await.expect("a prompt does not panic")? {
+            return Ok(());
+        }
+        Err(NOT_CONFIRMED.into())
+    }
+}
+
+pub(super) const NOT_CONFIRMED: &str = "not confirmed: answer y, or pass --yes";

@@ -1,0 +1,22 @@
+//! `adopt`: moves a running Docker swarm into a cluster of ours on the same hosts.
+//!
+//! Both swarms run until `finish` or `undo`. The crate `swarm_adopt` decides, and this module reads and changes the hosts.
+
+mod claim;
+mod cluster;
+mod commands;
+mod containers;
+mod copy;
+mod data;
+mod finish;
+mod helpers;
+mod hosts;
+mod inventory;
+mod journal;
+mod report;
+mod retry;
+mod secrets;
+mod standalone;
+mod transfer;
+
+pub(crate) use commands::{AdoptArgs, run};

@@ -1,0 +1,189 @@
+//! Performs the steps of a move, and the move back if one fails.
+
+use super::orchestrator::Orchestrator;
+use super::poll::complete_all;
+use super::signals::{SignalGuard, announce};
+use super::{health, placement, ports, verify::verify_service};
+use crate::adopt::hosts::SwarmHosts;
+use crate::adopt::journal::{GroupState, Journal};
+use crate::adopt::standalone::{self, Direction};
+use crate::error::{CliError, CliResult};
+use futures_util::future::try_join_all;
+use std::time::Duration;
+use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side, Step, parking, plan_steps};
+use tokio::sync::MutexGuard;
+
+#[derive(Clone, Copy)]
+pub(in crate::adopt) struct Mover<'a> {
+    pub(in crate::adopt) hosts: &'a SwarmHosts,
+    pub(in crate::adopt) signals: &'a SignalGuard,
+    /// Bounds each wait for health, and each pull.
+    pub(in crate::adopt) timeout: Duration,
+}
+
+impl Mover<'_> {
+    /// Moves the group at `index` of the journal. A group that arrives in Docker leaves the journal.
+    pub(in crate::adopt) async fn move_group(self, journal: &mut Journal, index: usize, target: Side) -> CliResult {
+        let name = journal.adoption.groups[index].name.clone();
+        let moved = GroupMove { mover: self, journal, index, switch: None }.run(target).await;
+        moved.map_err(|error| unfinished(&name, &error))
+    }
+
+    /// Like [`Mover::move_group`], but moves the group back after a failure, and then returns that failure.
+    pub(in crate::adopt) async fn move_or_return(self, journal: &mut Journal, index: usize, target: Side) -> CliResult {
+        let name = journal.adoption.groups[index].name.clone();
+        let source = target.opposite();
+        let mut group = GroupMove { mover: self, journal, index, switch: None };
+        let Err(reason) = group.run(target).await else { return Ok(()) };
+        if group.journal.adoption.groups.get(index).is_none_or(|group| matches!(group.state, GroupState::In(_))) {
+            return Err(reason);
+        }
+        announce(&format!("{name}: returning to {source}: {reason}"));
+        match group.run(source).await {
+            Ok(()) => Err(format!("{reason}\n{name} runs in {source} again. Remove the cause, and repeat the command.").into()),
+            Err(error) => CliError::join(vec![reason, unfinished(&name, &error)]),
+        }
+    }
+
+    /// Removes our services of a group that is in Docker.
+    pub(in crate::adopt) async fn discard(self, journal: &mut Journal, index: usize) -> CliResult {
+        let swarm = Orchestrator::new(self.hosts, Side::Swarm);
+        try_join_all(journal.adoption.groups[index].services.iter().map(|service| swarm.remove(&service.name))).await?;
+        journal.commit(|adoption| drop(adoption.groups.remove(index)))
+    }
+}
+
+fn unfinished(group: &str, error: &CliError) -> CliError {
+    format!("{error}\nThe move of {group} is unfinished, and its services may be down. Run `swarm adopt` or `swarm adopt undo`.").into()
+}
+
+struct GroupMove<'a> {
+    mover: Mover<'a>,
+    journal: &'a mut Journal,
+    index: usize,
+    /// Outlasts a failed switch, until the switch back has ended.
+    switch: Option<MutexGuard<'a, ()>>,
+}
+
+impl GroupMove<'_> {
+    async fn run(&mut self, side: Side) -> CliResult {
+        let (hosts, index) = (self.mover.hosts, self.index);
+        let target = Orchestrator::new(hosts, side);
+        let group = &self.journal.adoption.groups[index];
+        let name = group.name.clone();
+        let earlier = if group.state == GroupState::In(Side::Swarm) { &[] } else { &group.containers[..] };
+        let containers = standalone::observe(hosts, &group.networks, direction(side), earlier).await?;
+        let steps = plan_steps(&group.services, !containers.is_empty(), side);
+        self.journal.commit(|adoption| {
+            adoption.groups[index].state = GroupState::MovingTo(side);
+            adoption.groups[index].containers = containers;
+        })?;
+        announce(&format!("{name}: moving to {side}"));
+        for step in steps {
+            if let Err(error) = Box::pin(self.perform(&step, target)).await {
+                let recovered = placement::recover(hosts, self.journal).await;
+                let failure = recovered.err().map(|error| error.context("some nodes may still be paused"));
+                return CliError::join([error].into_iter().chain(failure).collect());
+            }
+        }
+        let active = self.journal.adoption.groups[index].services.iter().filter(|service| service.concurrency != Concurrency::Idle);
+        complete_all(active.map(|service| target.forget_parking(&service.name))).await?;
+        self.journal.commit(|adoption| adoption.groups[index].state = GroupState::In(side))?;
+        announce(&format!("{name}: runs in {side}"));
+        if side == Side::Docker { self.mover.discard(self.journal, index).await } else { Ok(()) }
+    }
+
+    async fn perform(&mut self, step: &Step, target: Orchestrator<'_>) -> CliResult {
+        let Mover { hosts, signals, timeout } = self.mover;
+        let source = target.opposite();
+        let docker = Orchestrator::new(hosts, Side::Docker);
+        let group = &self.journal.adoption.groups[self.index];
+        let services = group.services.clone();
+        let select = |batch: &[usize]| Vec::from_iter(batch.iter().map(|index| &services[*index]));
+        match step {
+            Step::Recover => self.recover(target).await,
+            Step::Start(batch) => placement::start_services(target, self.journal, &select(batch)).await,
+            Step::AwaitStart(batch) => {
+                let started = complete_all(select(batch).into_iter().map(|service| health::await_start(target, service, timeout))).await;
+                self.relax_return(target, started).await
+            }
+            Step::BeginSwitch => {
+                if self.switch.is_none() {
+                    self.switch = Some(signals.defer().await);
+                }
+                announce(&format!("{}: switching", group.name));
+                Ok(())
+            }
+            Step::PauseNodes => placement::pause_nodes(docker, self.journal, None).await,
+            Step::Verify => {
+                let verified = try_join_all(services.iter().map(|service| verify_service(source, service))).await?;
+                self.journal.commit(|adoption| adoption.groups[self.index].services = verified)
+            }
+            Step::StopContainers(batch) => {
+                let names = Vec::from_iter(select(batch).iter().map(|service| service.name.clone()));
+                self.journal.commit(|adoption| adoption.mark_unsettled(source.side, names.clone()))?;
+                complete_all(names.iter().map(|name| source.stop_containers(name))).await
+            }
+            Step::Park(batch) => complete_all(select(batch).iter().map(|service| source.park(&service.name))).await,
+            Step::ResumeNodes => placement::resume_nodes(docker, self.journal).await,
+            Step::Redirect => {
+                let containers = standalone::switch(hosts, &group.containers, direction(target.side));
+                let (passed, switched) = tokio::join!(ports::pass_ports(target, &services), containers);
+                passed.and(switched)
+            }
+            Step::EndSwitch => {
+                self.switch = None;
+                announce(&format!("{}: switched", group.name));
+                Ok(())
+            }
+            Step::AwaitHealth => {
+                let healthy = self.await_health(target, &services).await;
+                self.relax_return(target, healthy).await
+            }
+            Step::PassPorts => ports::pass_ports(target, &services).await,
+        }
+    }
+
+    async fn recover(&mut self, target: Orchestrator<'_>) -> CliResult {
+        placement::recover(target.hosts, self.journal).await?;
+        let group = &self.journal.adoption.groups[self.index];
+        // An interrupted move in the other direction may have left a container in its grace period.
+        for service in group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive) {
+            let stored = target.require(&service.name).await?;
+            if parking::is_parked(&stored.spec) {
+                target.await_stop(&stored).await?;
+            }
+        }
+        standalone::reserve(target.hosts, &group.containers, direction(target.side)).await
+    }
+
+    /// An overlapping service may have used up its restarts before its database moved. It then starts once more.
+    async fn await_health(&mut self, target: Orchestrator<'_>, services: &[ServiceRecord]) -> CliResult {
+        let having = |concurrency| services.iter().filter(move |service| service.concurrency == concurrency);
+        let timeout = self.mover.timeout;
+        complete_all(having(Concurrency::Exclusive).map(|service| health::await_start(target, service, timeout))).await?;
+        for service in having(Concurrency::Overlapping) {
+            if health::has_given_up(target, service).await? {
+                target.park(&service.name).await?;
+                placement::start_services(target, self.journal, &[service]).await?;
+            }
+        }
+        health::await_health(target, &Vec::from_iter(having(Concurrency::Exclusive).chain(having(Concurrency::Overlapping))), timeout).await
+    }
+
+    /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken service would otherwise block each undo.
+    async fn relax_return(&mut self, target: Orchestrator<'_>, outcome: CliResult) -> CliResult {
+        if outcome.is_err() && target.side == Side::Docker {
+            let mut services = self.journal.adoption.groups[self.index].services.clone();
+            for service in &mut services {
+                service.returning_tasks = service.returning_tasks.min(target.opposite().count_running(&service.name).await?);
+            }
+            self.journal.commit(|adoption| adoption.groups[self.index].services = services)?;
+        }
+        outcome
+    }
+}
+
+fn direction(target: Side) -> Direction {
+    if target == Side::Swarm { Direction::ToSwarm } else { Direction::ToDocker }
+}

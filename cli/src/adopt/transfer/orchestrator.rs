@@ -1,0 +1,201 @@
+//! Reads, updates and stops the services of either swarm.
+//!
+//! The requests carry no API version, so a spec keeps each field that its daemon knows. An update without a login keeps the stored one.
+
+use super::poll::{REQUEST_TIMEOUT, complete_all, poll, within};
+use crate::adopt::hosts::{SwarmHost, SwarmHosts};
+use crate::cli::decode;
+use crate::error::{CliError, CliResult};
+use crate::query::{Filters, escape};
+use futures_util::future::try_join_all;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+use std::time::Duration;
+use swarm_adopt::transfer::{Side, parking};
+use swarm_adopt::{DockerTask, EngineContainer};
+use swarm_client::Client;
+use swarm_types::{TaskState, Timestamp, Version, autoscale::AUTOSCALE_LABEL};
+
+/// The default of both swarms.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+pub(in crate::adopt) struct Orchestrator<'a> {
+    pub(super) hosts: &'a SwarmHosts,
+    pub(super) side: Side,
+    pub(super) client: &'a Client,
+}
+
+/// A service, a node or the cluster.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::adopt) struct StoredObject {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+    version: Version,
+    pub(super) updated_at: Timestamp,
+    pub(in crate::adopt) spec: Value,
+    previous_spec: Option<Value>,
+}
+
+impl StoredObject {
+    pub(in crate::adopt) fn name(&self) -> &str {
+        self.spec["Name"].as_str().unwrap_or_default()
+    }
+
+    fn stop_grace(&self) -> Duration {
+        self.spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"].as_u64().map_or(STOP_GRACE, Duration::from_nanos)
+    }
+}
+
+impl<'a> Orchestrator<'a> {
+    pub(in crate::adopt) fn new(hosts: &'a SwarmHosts, side: Side) -> Self {
+        Self { hosts, side, client: if side == Side::Docker { &hosts.local().docker } else { &hosts.local().agent } }
+    }
+
+    pub(super) fn opposite(self) -> Self {
+        Self::new(self.hosts, self.side.opposite())
+    }
+
+    pub(in crate::adopt) async fn get<T: DeserializeOwned>(self, path: &str) -> CliResult<T> {
+        decode(&within(REQUEST_TIMEOUT, async { self.client.get(path).unversioned().send().await?.bytes().await }).await?)
+    }
+
+    pub(in crate::adopt) async fn find(self, name: &str) -> CliResult<Option<StoredObject>> {
+        // The filter matches prefixes.
+        let services: Vec<StoredObject> = self.get(&Filters::from_flags(&[format!("name={name}")]).url("/services", &[])).await?;
+        Ok(services.into_iter().find(|service| service.name() == name))
+    }
+
+    pub(in crate::adopt) async fn require(self, name: &str) -> CliResult<StoredObject> {
+        self.find(name).await?.ok_or_else(|| format!("service {name} is missing in {}", self.side).into())
+    }
+
+    pub(super) async fn tasks(self, service: &StoredObject) -> CliResult<Vec<DockerTask>> {
+        self.get(&Filters::from_flags(&[format!("service={}", service.id)]).url("/tasks", &[])).await
+    }
+
+    /// A missing service has no tasks.
+    pub(super) async fn tasks_by_name(self, name: &str) -> CliResult<Vec<DockerTask>> {
+        match self.find(name).await? {
+            Some(service) => self.tasks(&service).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    pub(in crate::adopt) async fn count_running(self, name: &str) -> CliResult<u64> {
+        Ok(self.tasks_by_name(name).await?.iter().filter(|task| is_running(task)).count() as u64)
+    }
+
+    /// Writes the spec at `path` if `edit` changes it. `edit` must be idempotent.
+    pub(super) async fn update(self, path: &str, edit: impl Fn(&mut Value)) -> CliResult {
+        poll(REQUEST_TIMEOUT, async || {
+            let stored: StoredObject = self.get(path).await?;
+            let mut spec = stored.spec.clone();
+            edit(&mut spec);
+            if spec == stored.spec { Ok(()) } else { self.write(path, stored.version, &spec).await }
+        })
+        .await
+    }
+
+    pub(super) async fn update_service(self, service: &StoredObject, edit: impl Fn(&mut Value)) -> CliResult {
+        let updated = self.update(&format!("/services/{}", service.id), edit).await;
+        updated.map_err(|error| error.context(&format!("cannot update service {} in {}", service.name(), self.side)))
+    }
+
+    async fn write(self, path: &str, version: Version, spec: &Value) -> CliResult {
+        Ok(self.client.post(&format!("{path}/update?version={}", version.index)).unversioned().json(spec).finish().await?)
+    }
+
+    /// Stores the spec once more if a move wrote the previous one, so that a `service rollback` does not stop the service.
+    pub(super) async fn forget_parking(self, name: &str) -> CliResult {
+        poll(REQUEST_TIMEOUT, async || {
+            let service = self.require(name).await?;
+            let is_scaled = |previous: &Value| previous["Mode"] != service.spec["Mode"] || parking::is_parked(previous);
+            if !service.previous_spec.as_ref().is_some_and(is_scaled) {
+                return Ok(());
+            }
+            self.write(&format!("/services/{}", service.id), service.version, &service.spec).await
+        })
+        .await
+    }
+
+    /// Returns when no container of the service runs, and none can start.
+    pub(super) async fn park(self, name: &str) -> CliResult {
+        let Some(service) = poll(REQUEST_TIMEOUT, async || self.find(name).await).await? else { return Ok(()) };
+        self.update_service(&service, |spec| {
+            parking::park(spec);
+            if let (Side::Swarm, Some(Value::Object(labels))) = (self.side, spec.get_mut("Labels")) {
+                labels.retain(|key, _| !key.starts_with(AUTOSCALE_LABEL));
+            }
+        })
+        .await?;
+        self.await_stop(&service).await
+    }
+
+    pub(super) async fn await_stop(self, service: &StoredObject) -> CliResult {
+        poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
+            // The container of a running task has started before, so its engine knows whether it has ended.
+            let is_starting = |task: &DockerTask| task.node_id.is_some() && task.status.state < TaskState::Running;
+            if self.tasks(service).await?.iter().any(|task| is_desired(task) || is_starting(task)) {
+                return Err(format!("service {} still has a task in {}", service.name(), self.side).into());
+            }
+            self.require_no_container(service).await
+        })
+        .await
+    }
+
+    /// Returns when no container of the service runs.
+    pub(in crate::adopt) async fn remove(self, name: &str) -> CliResult {
+        let Some(service) = self.find(name).await? else { return Ok(()) };
+        if parking::replicas(&service.spec).is_some() {
+            // After an interruption, the next run finds only the containers of a service that still exists.
+            self.park(name).await?;
+        }
+        within(REQUEST_TIMEOUT, self.client.delete(&format!("/services/{}", service.id)).finish()).await?;
+        poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || self.require_no_container(&service).await).await
+    }
+
+    /// Each container gets its own stop signal, and the grace period of the service.
+    pub(super) async fn stop_containers(self, name: &str) -> CliResult {
+        let service = self.require(name).await?;
+        let grace = service.stop_grace();
+        let stop = async |(host, container): (&SwarmHost, EngineContainer)| {
+            let path = format!("/containers/{}/stop?t={}", escape(&container.id), grace.as_millis().div_ceil(1000));
+            match host.docker.post(&path).finish().await {
+                Err(error) if !error.status().is_some_and(|status| matches!(status.as_u16(), 304 | 404)) => {
+                    Err(CliError::from(error).context(&format!("cannot stop service {name} on {}", host.name())))
+                }
+                _ => Ok(()),
+            }
+        };
+        let stops = self.running_containers(&service).await?.into_iter().map(|running| within(grace + REQUEST_TIMEOUT, stop(running)));
+        complete_all(stops).await
+    }
+
+    async fn require_no_container(self, service: &StoredObject) -> CliResult {
+        match self.running_containers(service).await?.first() {
+            Some((host, _)) => Err(format!("service {} of {} still runs on {}", service.name(), self.side, host.name()).into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Asks every engine, because a manager forgets some tasks before their containers end.
+    pub(super) async fn running_containers(self, service: &StoredObject) -> CliResult<Vec<(&'a SwarmHost, EngineContainer)>> {
+        let path = Filters::from_flags(&[format!("label=com.docker.swarm.service.id={}", service.id)]).url("/containers/json", &[]);
+        let list = async |host: &'a SwarmHost| {
+            let containers = Self { client: &host.docker, ..self }.get::<Vec<EngineContainer>>(&path).await;
+            CliResult::Ok(containers.map_err(|error| error.context(host.name()))?.into_iter().map(move |container| (host, container)))
+        };
+        Ok(try_join_all(self.hosts.iter().map(list)).await?.into_iter().flatten().collect())
+    }
+}
+
+pub(super) fn is_desired(task: &DockerTask) -> bool {
+    task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
+}
+
+/// A task with a health check runs only once it is healthy.
+pub(super) fn is_running(task: &DockerTask) -> bool {
+    is_desired(task) && task.status.state == TaskState::Running
+}
