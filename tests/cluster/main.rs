@@ -51,6 +51,7 @@ fn main() -> ExitCode {
         membership::nodes::scenarios,
         compatibility::docker_cli::scenarios,
         compatibility::swarm_cli::scenarios,
+        hosts::scenarios,
         operations::doctor::scenarios,
         operations::metrics::scenarios,
         faults::clocks::scenarios,

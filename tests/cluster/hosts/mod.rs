@@ -1,3 +1,20 @@
 //! Commands that reach the hosts over SSH.
 
+mod add;
 pub(crate) mod adoption;
+mod laptop;
+
+use swarm_testkit::Cluster;
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+
+const CHECKS: &[Check<Cluster>] = &[
+    ("add reports the problems of all hosts and changes none", add::all_problems_are_reported),
+    ("add creates three managers and a context", add::three_hosts_form_a_swarm),
+    ("a second add changes nothing", add::second_run_changes_nothing),
+    ("add refuses another swarm and a foreign context", add::other_swarms_are_refused),
+    ("an installation survives a killed client, and the next add joins the host", add::interrupted_installation_continues),
+];
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("hosts", CheckOrder::Sequence, || Cluster::up(4).and_then(|cluster| cluster.start_sshd().map(|()| cluster)), CHECKS)]
+}
