@@ -15,9 +15,12 @@ use swarm_adopt::transfer::{Side, parking};
 use swarm_adopt::{DockerTask, EngineContainer};
 use swarm_client::Client;
 use swarm_types::{TaskState, Timestamp, Version, autoscale::AUTOSCALE_LABEL};
+use tokio::time::Instant;
 
 /// The default of both swarms.
 const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Docker fails to remove a task that changes at the same moment, and tries again only at the next update of the service.
+const REWRITE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
 pub(in crate::adopt) struct Orchestrator<'a> {
@@ -134,10 +137,18 @@ impl<'a> Orchestrator<'a> {
     }
 
     pub(super) async fn await_stop(self, service: &StoredObject) -> CliResult {
+        let mut written_at = Instant::now();
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
             // The container of a running task has started before, so its engine knows whether it has ended.
             let is_starting = |task: &DockerTask| task.node_id.is_some() && task.status.state < TaskState::Running;
-            if self.tasks(service).await?.iter().any(|task| is_desired(task) || is_starting(task)) {
+            let tasks = self.tasks(service).await?;
+            if self.side == Side::Docker && tasks.iter().any(is_desired) && written_at.elapsed() > REWRITE_INTERVAL {
+                written_at = Instant::now();
+                let path = format!("/services/{}", service.id);
+                let stored: StoredObject = self.get(&path).await?;
+                self.write(&path, stored.version, &stored.spec).await?;
+            }
+            if tasks.iter().any(|task| is_desired(task) || is_starting(task)) {
                 return Err(format!("service {} still has a task in {}", service.name(), self.side).into());
             }
             self.require_no_container(service).await
