@@ -88,7 +88,8 @@ fn expect_containers_of(cluster: &Cluster, orchestrator: Orchestrator) -> Result
     Ok(())
 }
 
-fn expect_no_loss(cluster: &Cluster) -> Result<()> {
+/// Checks that traffic flows, and that no request and no committed row was lost.
+pub(super) fn expect_no_loss(cluster: &Cluster) -> Result<()> {
     for event in ["served", "committed"] {
         let before = read_traffic(cluster, event)?.len();
         cluster.until("more traffic", TIMEOUT, || {

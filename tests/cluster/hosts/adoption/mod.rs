@@ -14,7 +14,7 @@ use swarm_tests::services::{create, expect_lines, swarm_stdout};
 use swarm_tests::walkthrough::{build_images, repository_root, target_dir};
 use swarm_tests::{TIMEOUT, swarm_info, task_containers_on};
 
-use application::{Orchestrator, SERVICES, expect_intact, expect_secret, read_traffic, sh};
+use application::{Orchestrator, SERVICES, expect_intact, expect_no_loss, expect_secret, read_traffic, sh};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
 const SIGINT_MASK: u64 = 0b10;
@@ -74,6 +74,8 @@ fn services_move_under_traffic(cluster: &Cluster) -> Result<()> {
     expect_adopted(cluster)?;
     let early = read_traffic(cluster, "early")?;
     ensure!(early == early_before, "the first requests of the new caller failed: {early:?}");
+    let networks = "network ls --filter scope=swarm --format {{.Name}}";
+    expect_lines(cluster, networks, &["ingress", "ledger_default", "shop_default", "shop_private"])?;
     Ok(())
 }
 
@@ -137,7 +139,9 @@ fn old_stack_files_deploy(cluster: &Cluster) -> Result<()> {
     let server = "--init --constraint node.hostname==h2 --publish mode=host,published=8082,target=80 swarm-test/httpd:latest /httpd -f";
     create(cluster, &format!("--name spare --secret spare {server} -h /run/secrets"))?;
     expect_secret(cluster, 8082, "spare")?;
-    expect_adopted(cluster)
+    // The files lack the changes that the plan asks for, so the anonymous volume and our socket are no longer mounted.
+    expect_no_loss(cluster)?;
+    expect_orderly_stops(cluster)
 }
 
 fn the_doctor_finds_nothing(cluster: &Cluster) -> Result<()> {
