@@ -12,6 +12,9 @@ use bollard::{
 };
 use std::collections::BTreeSet;
 
+/// dockerd's error for an adopted container while Docker's network is absent: during a boot, and while the host leaves Docker's swarm.
+const NETWORK_MODE_MISSING: &str = "could not find a network matching network mode";
+
 #[derive(Debug, PartialEq, Eq)]
 enum Fault {
     FailedStart,
@@ -77,7 +80,8 @@ impl DockerExecutor {
                 let error = state.error.as_deref()?;
                 let sockets = container.mounts.iter().flatten().filter(|mount| self.api_sockets.source_of(mount).is_some());
                 let lacked_socket = sockets.filter_map(|mount| mount.source.as_deref()).any(|source| error.contains(source));
-                (lacked_socket || error.contains(NETWORK_UNAVAILABLE) || self.driver.is_unreachable_in(error)).then_some(Fault::FailedStart)
+                let lacked_network = error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
+                (lacked_socket || lacked_network || self.driver.is_unreachable_in(error)).then_some(Fault::FailedStart)
             }
             ContainerStateStatusEnum::RUNNING if self.api_sockets.has_stale_mount(container) => Some(Fault::StaleSocket),
             ContainerStateStatusEnum::RUNNING => {
@@ -103,6 +107,7 @@ mod tests {
         for (policy, status, error, endpoint, expected) in [
             ("always", "exited", r#"plugin "sw1" not found"#, "", Some(Fault::FailedStart)),
             ("unless-stopped", "exited", NETWORK_UNAVAILABLE, "", Some(Fault::FailedStart)),
+            ("always", "exited", NETWORK_MODE_MISSING, "", Some(Fault::FailedStart)),
             ("always", "running", "", "released", Some(Fault::ReleasedAddress)),
             ("always", "running", "", "held", None),
             ("always", "exited", "", "", None),

@@ -7,18 +7,25 @@ use super::record::{ContainerRecord, Direction, endpoints_of, inspect};
 use crate::adopt::containers::{ensure_deleted, list_containers};
 use crate::adopt::helpers::{ensure_image, program_directories};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::retry;
+use crate::adopt::retry::{require, retry};
 use crate::error::CliResult;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::HELPER_LABEL;
 use swarm_client::Client;
+use swarm_types::{Availability, Node};
 
 /// Prepares a switch. It must precede the tasks and virtual addresses of the target, which could take a fixed address.
 pub(in crate::adopt) async fn reserve(hosts: &SwarmHosts, all: &[ContainerRecord], direction: Direction) -> CliResult {
     let reserved = on_each(hosts.iter(), async |host| {
         let node = host.record.docker_node_id;
         let records = all.iter().filter(|record| record.node == node);
+        if records.clone().next().is_some() {
+            let availability = read::<Node>(&hosts.local().docker, &format!("/nodes/{node}")).await?.spec.availability;
+            let problem =
+                format!("Docker attaches containers only on an active node; run `docker node update --availability active {node}`");
+            require(availability == Availability::Active, problem)?;
+        }
         for network in records.flat_map(|record| record.endpoints.keys()).collect::<BTreeSet<_>>() {
             ensure_helper(host, &host.docker, &format!("swarm-adopt-network-{network}"), network, &Value::Null).await?;
         }
