@@ -20,6 +20,10 @@ const FOREIGN_PHRASES: &[&str] = &[
     // dockerd in swarm mode, which the CLI also talks to
     "could not choose an IP address to advertise",
     "could not find the system's IP address",
+    "swarm init",
+    // Listings of iptables
+    "-j DROP",
+    "-j MARK",
     // The error of a task in Docker's API, which has no code
     "dockerexec: unhealthy container",
 ];
