@@ -6,7 +6,7 @@
 use crate::cli::decode;
 use crate::error::{CliError, CliResult};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{net::IpAddr, time::Duration};
 use swarm_client::Client;
 use swarm_hosts::{Destination, Host, for_each_host};
 use swarm_types::{LocalNodeState, Node, NodeId, NodeState, Role, SwarmInfo};

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// The default of both swarms.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// Docker fails to remove a task that changes at the same moment, and tries again only at the next update of the service.
-const REWRITE_INTERVAL: Duration = Duration::from_millis(500);
+const REWRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
 pub(in crate::adopt) struct Orchestrator<'a> {
@@ -137,19 +137,20 @@ impl<'a> Orchestrator<'a> {
     }
 
     pub(super) async fn await_stop(self, service: &StoredObject) -> CliResult {
+        let mut rewrite_interval = REWRITE_INTERVAL;
         let mut written_at = Instant::now();
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
-            // The container of a running task has started before, so its engine knows whether it has ended.
-            let is_starting = |task: &DockerTask| task.node_id.is_some() && task.status.state < TaskState::Running;
             let tasks = self.tasks(service).await?;
-            if self.side == Side::Docker && tasks.iter().any(is_desired) && written_at.elapsed() > REWRITE_INTERVAL {
+            if self.side == Side::Docker && tasks.iter().any(may_be_replaced) && written_at.elapsed() > rewrite_interval {
+                rewrite_interval = rewrite_interval.saturating_mul(2);
                 written_at = Instant::now();
                 let path = format!("/services/{}", service.id);
                 let stored: StoredObject = self.get(&path).await?;
                 self.write(&path, stored.version, &stored.spec).await?;
             }
-            if tasks.iter().any(|task| is_desired(task) || is_starting(task)) {
-                return Err(format!("service {} still has a task in {}", service.name(), self.side).into());
+            if let Some(DockerTask { id, status, desired_state, .. }) = tasks.iter().find(|task| may_start_container(task, self.side)) {
+                let states = format!("{}, desired: {desired_state}", status.state);
+                return Err(format!("service {} still has task {} in {} ({states})", service.name(), id.short(), self.side).into());
             }
             self.require_no_container(service).await
         })
@@ -202,6 +203,17 @@ impl<'a> Orchestrator<'a> {
     }
 }
 
+/// The container of a running task has started before, so its engine knows whether it has ended.
+fn may_start_container(task: &DockerTask, side: Side) -> bool {
+    let is_starting = task.node_id.is_some() && task.status.state < TaskState::Running;
+    is_starting || if side == Side::Docker { may_be_replaced(task) } else { is_desired(task) }
+}
+
+/// Docker restarts a task that has ended until it has changed its desired state, even if the service has no replicas.
+fn may_be_replaced(task: &DockerTask) -> bool {
+    task.desired_state < TaskState::Shutdown
+}
+
 pub(super) fn is_desired(task: &DockerTask) -> bool {
     task.desired_state < TaskState::Shutdown && !task.status.state.is_terminal()
 }
@@ -209,4 +221,21 @@ pub(super) fn is_desired(task: &DockerTask) -> bool {
 /// A task with a health check runs only once it is healthy.
 pub(super) fn is_running(task: &DockerTask) -> bool {
     is_desired(task) && task.status.state == TaskState::Running
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn docker_may_start_a_container_until_it_has_given_up_each_task() {
+        let cases = [("failed", "running", true), ("ready", "remove", true), ("running", "remove", false), ("failed", "shutdown", false)];
+        for (state, desired, may_start) in cases {
+            let id = "a".repeat(25);
+            let task = serde_json::json!({
+                "ID": id, "NodeID": id, "CreatedAt": Timestamp::from_nanos(1), "Spec": {}, "Status": {"State": state}, "DesiredState": desired,
+            });
+            assert_eq!(may_start_container(&serde_json::from_value(task).unwrap(), Side::Docker), may_start, "{state} {desired}");
+        }
+    }
 }
