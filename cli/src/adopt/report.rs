@@ -2,19 +2,19 @@
 
 use crate::error::CliResult;
 use crate::output::{escape_control, print};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::{ContainerPlan, Handover, PayloadPlan, Plan, ServicePlan, VolumePlan};
 use swarm_template::align_tabs;
-use swarm_types::{NetworkCreate, Node};
+use swarm_types::{NetworkCreate, Node, NodeId};
 
-pub(super) fn print_plan(plan: &Plan) -> CliResult {
+pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -> CliResult {
     let groups = || (1..).zip(&plan.groups);
     let services = groups().flat_map(|(number, group)| group.services.iter().map(move |service| service_row(plan, number, service)));
     let moving =
         groups().flat_map(|(number, group)| group.containers.iter().map(move |container| container_row(plan, Some(number), container)));
     let containers = moving.chain(plan.untouched_containers.iter().map(|container| container_row(plan, None, container)));
     let sections = [
-        table(["NODE", "ACTION"], plan.nodes.iter().map(node_row)),
+        table(["NODE", "AVAILABILITY", "LABELS", "ACTION"], plan.nodes.iter().map(|node| node_row(node, node_actions.get(&node.id)))),
         table(["NETWORK", "DRIVER", "ACTION"], plan.networks.iter().map(network_row)),
         table(["SECRET", "ACTION"], plan.secrets.iter().map(payload_row)),
         table(["CONFIG", "ACTION"], plan.configs.iter().map(payload_row)),
@@ -35,9 +35,10 @@ pub(super) fn refuse_blockers(plan: &Plan) -> CliResult {
     }
 }
 
-fn node_row(node: &Node) -> [String; 2] {
-    let labels = node.spec.labels.iter().map(|(name, value)| format!(", {name}={value}"));
-    [node.description.hostname.clone(), format!("join as a {} ({}{})", node.spec.role, node.spec.availability, String::from_iter(labels))]
+fn node_row(node: &Node, action: Option<&String>) -> [String; 4] {
+    let labels = join(node.spec.labels.iter().map(|(name, value)| format!("{name}={value}")));
+    let action = action.cloned().unwrap_or_else(|| format!("join as a {}", node.spec.role));
+    [node.description.hostname.clone(), node.spec.availability.to_string(), labels, action]
 }
 
 fn network_row(network: &NetworkCreate) -> [String; 3] {

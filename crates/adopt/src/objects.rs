@@ -146,6 +146,9 @@ pub(crate) fn plan_containers(inventory: &Inventory, remarks: &mut Remarks) -> V
         for Network { name, .. } in networks.iter().filter(|network| network.driver != DRIVER_OVERLAY) {
             remarks.block(&object, format!("its network {name} is no overlay. Disconnect it now, and connect it again afterwards."));
         }
+        if !networks.is_empty() && inventory.nodes.iter().any(|other| other.id == node && other.spec.availability != Availability::Active) {
+            remarks.block(&object, "Docker could not connect it again on this node. Run `docker node update --availability active NODE`.");
+        }
         let networks = networks.iter().map(|network| network.name.clone()).collect();
         if container.mounts.iter().any(|mount| is_docker_socket(&mount.source)) {
             remarks.note(&object, format!("keeps Docker's socket. If it reads services, create it again with {AGENT_SOCKET}."));

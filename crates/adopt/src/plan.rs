@@ -72,8 +72,6 @@ pub struct ServicePlan {
     pub anonymous_mounts: Vec<Mount>,
     /// The task that has these anonymous volumes. Its successor in Docker would get new ones.
     pub anonymous_task: Option<TaskId>,
-    /// Whether the service gets our socket in the place of Docker's.
-    pub uses_socket: bool,
 }
 
 impl ServicePlan {

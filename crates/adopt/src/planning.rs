@@ -18,6 +18,9 @@ pub fn plan_adoption(inventory: &Inventory, choices: &Choices, moved: &BTreeSet<
     }
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     check_choices(inventory, choices, &services, &mut remarks);
+    if inventory.nodes.len() > 1 && services.iter().any(|service| !service.volumes.is_empty()) {
+        remarks.note("volumes", "a task stays with its volume, and waits while that node is down or drained. See `swarm volume move`.");
+    }
     if inventory.has_external_ca {
         remarks.note("cluster", "gets a root certificate of its own. Return to the external CA with `swarm ca --rotate` after `finish`.");
     }

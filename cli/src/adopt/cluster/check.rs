@@ -5,9 +5,10 @@ use super::members::{describe_foreign_member, read_members};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::adopt::retry::require;
 use crate::error::{CliError, CliResult};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use swarm_hosts::{Candidate, CheckOptions, CheckedHost, check_hosts};
-use swarm_types::{LocalNodeState, Node, Role, Swarm, SwarmInfo};
+use swarm_types::{LocalNodeState, Node, NodeId, Role, Swarm, SwarmInfo};
 
 #[derive(clap::Args, Debug, Clone)]
 pub(crate) struct ClusterFlags {
@@ -21,8 +22,8 @@ pub(crate) struct ClusterFlags {
 
 #[derive(Debug, Default)]
 pub(in crate::adopt) struct ClusterReport {
-    /// What happens on each host.
-    pub(in crate::adopt) lines: Vec<String>,
+    /// What happens to each of Docker's nodes. Empty if there is a problem.
+    pub(in crate::adopt) actions: BTreeMap<NodeId, String>,
     pub(in crate::adopt) problems: Vec<String>,
 }
 
@@ -34,8 +35,8 @@ pub(super) struct PlannedNode<'a> {
 
 pub(in crate::adopt) async fn check(hosts: &SwarmHosts, flags: &ClusterFlags) -> CliResult<ClusterReport> {
     Ok(match plan_nodes(hosts, flags).await {
-        Ok(nodes) => ClusterReport { lines: nodes.iter().map(PlannedNode::describe).collect(), problems: Vec::new() },
-        Err(error) => ClusterReport { lines: Vec::new(), problems: error.to_string().lines().map(str::to_owned).collect() },
+        Ok(nodes) => ClusterReport { actions: nodes.iter().map(PlannedNode::describe).collect(), problems: Vec::new() },
+        Err(error) => ClusterReport { actions: BTreeMap::new(), problems: error.to_string().lines().map(str::to_owned).collect() },
     })
 }
 
@@ -82,7 +83,7 @@ fn check_membership(host: &SwarmHost, info: &SwarmInfo, members: &[Node]) -> Cli
 }
 
 impl PlannedNode<'_> {
-    fn describe(&self) -> String {
+    fn describe(&self) -> (NodeId, String) {
         let candidate = &self.checked.candidate;
         let mut steps = self.checked.installation_steps();
         steps.push(match candidate.role {
@@ -93,6 +94,6 @@ impl PlannedNode<'_> {
         if !self.addresses.data_path.is_empty() {
             steps.push(format!("data path at {}", self.addresses.data_path));
         }
-        format!("{}: {}", self.host.name(), steps.join(", "))
+        (self.host.record.docker_node_id, steps.join(", "))
     }
 }

@@ -8,7 +8,7 @@ use crate::adopt::transfer::{Mover, SignalGuard, announce, prepare_group};
 use crate::adopt::{claim, cluster, copy, inventory, report};
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::output::{print_line, warn};
+use crate::output::warn;
 use swarm_adopt::{Group, Plan, transfer::Side};
 
 pub(super) async fn plan(flags: &PlanFlags, cli: &Cli) -> CliResult {
@@ -80,8 +80,7 @@ async fn review_plan(flags: &PlanFlags, hosts: &SwarmHosts, adoption: &Adoption,
             ));
         }
     }
-    checked.lines.iter().try_for_each(|line| print_line(line))?;
-    report::print_plan(&plan)?;
+    report::print_plan(&plan, &checked.actions)?;
     for group in adoption.groups.iter().filter(|group| matches!(group.state, GroupState::MovingTo(_))) {
         warn(&format!("WARNING: the move of {} is unfinished: run `swarm adopt` or `swarm adopt undo`", group.name));
     }

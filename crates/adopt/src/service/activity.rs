@@ -75,16 +75,17 @@ fn check_update(draft: &mut ServiceDraft, service: &Service) {
 
 fn keep_finished(draft: &mut ServiceDraft) {
     draft.plan.handover = Handover::Idle;
+    let name = draft.plan.spec.name.clone();
     let mode = &mut draft.plan.spec.mode;
-    let flag = if let Some(replicated) = &mut mode.replicated {
-        format!("--replicas {}", replicated.replicas.replace(0).unwrap_or(1))
+    let command = if let Some(replicated) = &mut mode.replicated {
+        format!("scale {name}={}", replicated.replicas.replace(0).unwrap_or(1))
     } else if let Some(job) = &mut mode.replicated_job {
-        format!("--replicas {}", job.total_completions.replace(0).unwrap_or(1))
+        format!("scale {name}={}", job.total_completions.replace(0).unwrap_or(1))
     } else {
         draft.add_constraint(FINISHED_CONSTRAINT.to_owned());
-        format!("--constraint-rm {FINISHED_CONSTRAINT}")
+        format!("update --constraint-rm {FINISHED_CONSTRAINT} {name}")
     };
-    draft.note(format!("has finished. It runs again only after a deploy, or after `swarm service update {flag}`."));
+    draft.note(format!("has finished. It runs again only after a deploy, or after `swarm service {command}`."));
 }
 
 /// Docker leaves gaps when it scales down. A new service numbers its slots from 1, so the slots above the count fill the gaps.

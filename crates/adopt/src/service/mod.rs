@@ -40,7 +40,6 @@ pub(crate) fn plan_service(inventory: &Inventory, choices: &Choices, json: &Valu
         volumes: Vec::new(),
         anonymous_mounts: Vec::new(),
         anonymous_task: None,
-        uses_socket: false,
     };
     let tasks = activity::current_tasks(inventory, &service);
     let eligible_nodes = inventory.nodes.iter().map(|node| node.id).collect();

@@ -80,7 +80,6 @@ fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
     if is_docker_socket(&mount.source) {
         draft.note(format!("mounts {AGENT_SOCKET} in the place of {}.{}", mount.source, draft.file_advice()));
         AGENT_SOCKET.clone_into(&mut mount.source);
-        draft.plan.uses_socket = true;
     } else if is_docker_socket(&format!("{}/docker.sock", mount.source)) {
         draft.note(format!("still finds Docker's socket in {}. If it reads services, point it to swarm/swarm.sock there.", mount.source));
     }
