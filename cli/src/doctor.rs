@@ -7,13 +7,17 @@ use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors, warn};
 use crate::wording::reword_error;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use swarm_template::natural;
 use swarm_types::{Finding, Severity};
 
 /// The exit code if there are warnings and no errors.
 const EXIT_WARNINGS: u8 = 2;
+/// A new node needs a moment for its session and its networks, and new managers may hold an election.
+const RECHECKS_MAX: usize = 5;
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(clap::Args, Debug, Default)]
+#[derive(clap::Args, Debug)]
 pub(crate) struct DoctorArgs {
     /// Also show the checks that passed
     #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
@@ -30,24 +34,32 @@ pub(crate) struct DoctorArgs {
 
 pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    report(args, &cli.api).await
-}
-
-/// Prints the findings for the whole cluster. Only errors fail the command.
-pub(crate) async fn check_cluster(api: &Api) -> CliResult {
-    report(&DoctorArgs::default(), api).await.or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
-}
-
-async fn report(args: &DoctorArgs, api: &Api) -> CliResult {
     let is_json = match args.format.as_deref() {
         None | Some("text") => false,
         Some("json") => true,
         Some(other) => return Err(CliError::flags(format!("invalid format {other:?}: use text or json"))),
     };
-    let findings = fetch_findings(api, if args.local == Some(true) { "local" } else { "cluster" }).await?;
+    let findings = fetch_findings(&cli.api, if args.local == Some(true) { "local" } else { "cluster" }).await?;
+    report(findings, args.all == Some(true), is_json)
+}
+
+/// Prints the findings for a cluster that has just changed. Only errors that last fail the command.
+pub(crate) async fn check_cluster(api: &Api) -> CliResult {
+    let mut findings = fetch_findings(api, "cluster").await;
+    for _ in 0..RECHECKS_MAX {
+        if findings.as_ref().is_ok_and(|findings| findings.iter().flatten().all(|finding| finding.severity != Severity::Error)) {
+            break;
+        }
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        findings = fetch_findings(api, "cluster").await;
+    }
+    report(findings?, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+}
+
+fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> CliResult {
     let mut findings = findings.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
     findings.sort_by(|a, b| natural::compare(&a.hostname, &b.hostname));
-    for finding in findings.iter().filter(|finding| args.all == Some(true) || finding.severity != Severity::Ok) {
+    for finding in findings.iter().filter(|finding| shows_all || finding.severity != Severity::Ok) {
         if is_json {
             print_line(&serde_json::to_string(finding).expect("a finding is plain JSON"))?;
         } else {

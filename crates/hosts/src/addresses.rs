@@ -38,7 +38,7 @@ pub fn choose_address(facts: &HostFacts, selector: Option<&str>, new_hosts: &[&H
         _ => {
             let tied = facts.addresses.iter().filter(|(_, net)| choices.contains(net));
             let names: Vec<String> = tied.map(|(interface, net)| format!("{net} on {interface}")).collect();
-            Err(format!("it has several addresses ({}); choose an interface or a subnet with --advertise-addr", names.join(", ")))
+            Err(format!("it has several addresses ({}); choose one with --advertise-addr", names.join(", ")))
         }
     }
 }

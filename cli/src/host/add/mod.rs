@@ -46,7 +46,7 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     if let Some(context) = context.filter(|context| context.name != cli.context) {
         print_line(&format!("\nTo use this swarm with swarm and docker, run:\n\n    export DOCKER_CONTEXT={}", context.name))?;
     }
-    health
+    health.map_err(|error| format!("{error}\nThe hosts are in the swarm, but `swarm doctor` fails.").trim_start().into())
 }
 
 /// A host that fails does not stop the others, unless it was to create the swarm.

@@ -69,7 +69,12 @@ pub(super) async fn build_plan(destinations: &[Destination], args: &AddArgs, cli
     let checked = record_error(check_hosts(candidates, &options).await, &mut errors);
     CliError::join(errors)?;
     let hosts = checked.into_iter().flatten().map(|checked| plan_host(checked, target.as_ref(), context.as_ref(), args));
-    Ok(Plan { hosts: hosts.collect::<CliResult<_>>()?, target, context })
+    let mut hosts: Vec<HostPlan> = hosts.collect::<CliResult<_>>()?;
+    if let (None, Some(context)) = (&target, &context) {
+        // Each run lets the same host create the swarm, because the init of an interrupted run may still arrive there.
+        hosts.sort_by_key(|plan| plan.checked.candidate.host.destination() != Some(&context.destination));
+    }
+    Ok(Plan { target, hosts, context })
 }
 
 fn record_error<T>(result: Result<T, impl Into<CliError>>, errors: &mut Vec<CliError>) -> Option<T> {
@@ -83,7 +88,10 @@ fn plan_candidates(hosts: &[(Host, HostFacts)], target: Option<&TargetSwarm>, ar
     let mut roles = std::iter::repeat_n(Role::Manager, count_new_managers(managers, new_hosts.len(), args.role));
     let mut plan = |host: &Host, facts: &HostFacts| -> Result<Candidate, String> {
         let (role, selector) = match find_node(facts, target)? {
-            Some(node) => (node.spec.role, facts.membership().map(|info| info.node_addr.as_str())),
+            Some(node) => {
+                let advertised = facts.membership().map(|info| &info.node_addr).filter(|address| !address.is_empty());
+                (node.spec.role, Some(advertised.unwrap_or(&node.status.addr).as_str()))
+            }
             None => (roles.next().unwrap_or(Role::Worker), host.destination().and_then(|destination| args.address_selector(destination))),
         };
         Ok(Candidate {
@@ -131,7 +139,8 @@ fn plan_context(name: &str, candidates: &[Candidate], target: Option<&TargetSwar
     match listed.chain(known).find(|destination| stored.destination.as_ref() == Some(destination)) {
         Some(destination) => Ok(ContextPlan { name: name.into(), destination, exists: true }),
         None => Err(CliError::new(format!(
-            "the context {name:?} exists; join its swarm with `swarm --context {name} host add`, or name a new context with --context-name"
+            "the context {name:?} exists; join its swarm with `swarm --context {name} host add`, name a new context with \
+             --context-name, or run `docker context rm {name}`"
         ))),
     }
 }

@@ -15,8 +15,8 @@ cat >"$file"
 mkdir root
 case $file in
 *.deb) dpkg-deb --extract "$file" root ;;
-*.rpm) rpm2archive - <"$file" | tar -xz -C root ;;
-*) tar -xzf "$file" -C root --strip-components 1 --no-same-owner ;;
+*.rpm) rpm2archive - <"$file" | tar -xz -C root --touch ;;
+*) tar -xzf "$file" -C root --strip-components 1 --no-same-owner --touch ;;
 esac
 state=installed
 # dpkg may have unpacked the programs without configuring the package.
