@@ -52,9 +52,11 @@ fn advertise_addr(address: IpAddr) -> String {
 }
 
 async fn enter_swarm(host: &Host, path: &str, request: &impl Serialize) -> io::Result<NodeId> {
-    match post(host.agent(), path, request).await {
-        Err(error) if !error.to_string().contains("will continue in the background") => return Err(error),
-        _ => {}
+    // A slow join returns an error and continues in the background.
+    if let Err(error) = post(host.agent(), path, request).await
+        && !read_info(host.agent()).await.is_ok_and(|info| info.swarm.local_node_state == LocalNodeState::Pending)
+    {
+        return Err(error);
     }
     let swarm = read_settled_info(host).await?.swarm;
     match swarm.local_node_state {

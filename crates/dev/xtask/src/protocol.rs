@@ -24,6 +24,8 @@ const FOREIGN_PHRASES: &[&str] = &[
     // Listings of iptables
     "-j DROP",
     "-j MARK",
+    // ssh
+    "Host key verification failed",
     // The error of a task in Docker's API, which has no code
     "dockerexec: unhealthy container",
 ];
