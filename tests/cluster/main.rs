@@ -67,6 +67,7 @@ fn main() -> ExitCode {
         faults::agents::scenarios,
         services::jobs::scenarios,
         compatibility::newer_engine::scenarios,
+        hosts::single_host::scenarios,
         compatibility::docker_py::scenarios,
         compatibility::clients::scenarios,
         services::secrets_and_configs::scenarios,

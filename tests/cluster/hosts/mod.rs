@@ -3,6 +3,7 @@
 mod add;
 pub(crate) mod adoption;
 mod laptop;
+pub(crate) mod single_host;
 
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
