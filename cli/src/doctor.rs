@@ -103,7 +103,7 @@ fn print_finding(finding: &Finding) -> CliResult {
     print_raw(&format!("{}\n", color::paint(style, &escape_control(&line))))
 }
 
-fn format_line(finding: &Finding) -> String {
+pub(crate) fn format_line(finding: &Finding) -> String {
     let subject = match &finding.node_id {
         _ if !finding.hostname.is_empty() => finding.hostname.as_str(),
         Some(id) => id.as_str(),

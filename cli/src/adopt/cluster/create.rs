@@ -6,6 +6,7 @@ use super::check::{ClusterFlags, PlannedNode, plan_nodes};
 use super::members::{ADOPTED_LABEL, node_ids, read_members, read_unlock_key};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::adopt::retry::{require, retry};
+use crate::doctor::format_line;
 use crate::error::{CliError, CliResult};
 use crate::host::progress::Progress;
 use crate::output::{print, warn};
@@ -125,7 +126,7 @@ async fn check_paths(local: &SwarmHost) -> CliResult {
     let needs_encryption = networks.iter().any(|network| network.options.contains_key(OPTION_ENCRYPTED));
     let findings: Vec<Finding> = read(&local.agent, "/swarm/doctor?scope=cluster").await?;
     let faults = findings.iter().filter(|finding| blocks_services(finding, needs_encryption));
-    CliError::join(faults.map(|finding| format!("{}: {}. {}.", finding.hostname, finding.message, finding.advice).into()).collect())
+    CliError::join(faults.map(|finding| format_line(finding).into()).collect())
 }
 
 /// The doctor only warns of a path that no network uses yet.

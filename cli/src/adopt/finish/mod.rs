@@ -9,10 +9,13 @@ mod manager_port;
 
 pub(super) use check::{FinishRecord, check, confirm};
 
+use super::cluster::node_ids;
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use super::retry::retry;
-use crate::error::CliResult;
+use crate::doctor::format_line;
+use crate::error::{CliError, CliResult};
 use serde_json::Value;
+use swarm_types::{Finding, Severity};
 
 const LABEL_PREFIX: &str = "swarm.adopt.";
 
@@ -22,7 +25,22 @@ pub(super) async fn run(hosts: &SwarmHosts, record: &FinishRecord) -> CliResult 
     on_each(hosts.iter(), async |host| leftovers::remove_leftovers(host, &record.networks).await).await?;
     super::helpers::remove_helpers(hosts).await?;
     manager_port::move_managers(hosts, &record.managers).await?;
-    retry("remove the labels of the adoption", async || remove_labels(hosts.local()).await).await
+    retry("remove the labels of the adoption", async || remove_labels(hosts.local()).await).await?;
+    retry("reconnect all nodes", async || check_connections(hosts).await).await
+}
+
+/// A node is ready before all its connections have returned to a restarted manager, and the doctor would report that.
+async fn check_connections(hosts: &SwarmHosts) -> CliResult {
+    let ids = node_ids(hosts).await?;
+    let findings: Vec<Finding> = read(&hosts.local().agent, "/swarm/doctor?scope=cluster").await?;
+    let adopted = findings.iter().filter(|finding| finding.node_id.is_none_or(|node| ids.values().any(|id| *id == node)));
+    let faults = adopted.filter(|finding| match finding.check.as_str() {
+        "node" | "session" | "manager-path" => finding.severity != Severity::Ok,
+        // Two managers are a lasting warning.
+        "quorum" => finding.severity == Severity::Error,
+        _ => false,
+    });
+    CliError::join(faults.map(|finding| format_line(finding).into()).collect())
 }
 
 async fn remove_labels(local: &SwarmHost) -> CliResult {
