@@ -66,7 +66,7 @@ fn plan_rule_removal(saved: &str) -> String {
     let is_leftover = |rule: &&str| {
         let Some((condition, target)) = rule.rsplit_once(" -j ") else { return false };
         let is_for_vni = vni_matches.iter().any(|vni_match| condition.ends_with(vni_match));
-        let is_filter = condition.starts_with("INPUT -p udp ") && matches!(target, "ACCEPT" | "DROP");
+        let is_filter = condition.split(' ').next() == Some("INPUT") && matches!(target, "ACCEPT" | "DROP");
         target == INGRESS_CHAIN || (is_for_vni && (is_filter || rule.ends_with(&set_mark)))
     };
     let mut input = String::new();
