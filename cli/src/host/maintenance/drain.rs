@@ -102,7 +102,7 @@ async fn read_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
     name_replicas(tasks.into_iter().filter(|task| task.status.state == TaskState::Running), member, cli).await
 }
 
-/// Returns the replicated tasks that the node ever had and still records, and its current global ones. An interrupted run has no other list.
+/// Returns the node's stopped replicated tasks and its current global ones. They replace the list that an interrupted run has lost.
 pub(super) async fn read_former_replicas(member: &Member, cli: &Cli) -> CliResult<Vec<Replica>> {
     let tasks: Vec<Task> = cli.api.get(&Filters::from_flags(&[format!("node={}", member.id)]).url("/tasks", &[])).await?;
     let is_relevant =

@@ -8,6 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A request on a connection to a rebooted host may never end.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// An attempt may add a line to the host's log of sudo, so a long wait slows down.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// A long wait prints its reason this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -27,7 +29,7 @@ pub(super) async fn wait_for<T>(subject: &str, limit: Duration, mut attempt: imp
             warn(&format!("Still waiting for {subject}: {error}"));
             reported_at = Instant::now();
         }
-        sleep(POLL_INTERVAL).await;
+        sleep((started_at.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
     }
 }
 
