@@ -71,6 +71,10 @@ check_add() {
 	set -- --package "$package" ops@h1 ops@h2 ops@h3
 	host add --dry-run "$@"
 	on_all '[ ! -e /usr/bin/swarm ]' || fail "the dry run has installed Swarm"
+	# Another apt holds the lock of dpkg until the installation has run into it.
+	on 3 'systemd-run --quiet --setenv NEEDRESTART_SUSPEND=1 apt-get install --yes --reinstall nftables \
+		-o DPkg::Pre-Invoke::="touch /locked; until grep -s lock /var/tmp/swarm-*/output; do sleep 0.1; done"'
+	expect "dpkg is locked on h3" on 3 'ls /locked'
 	interrupt "on 2 'grep \"install containerd\" /var/log/dpkg.log'" add "$@"
 	host add "$@"
 	laptop docker context use swarm

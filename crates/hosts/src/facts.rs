@@ -79,10 +79,7 @@ impl HostFacts {
 
 /// Waits for an init or a join that is in progress.
 pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
-    let now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed());
-    let started = now();
-    let output = host.run(include_str!("scripts/facts.sh")).await?;
-    let mut facts = parse_facts(&output, started..=now());
+    let mut facts = observe_system(host).await?;
     // A stopped daemon may leave its socket behind. The checks refuse a member whose agent does not respond.
     let engine = async { if facts.has_engine_socket { observe_engine(host).await.ok() } else { None } };
     let agent = async { if facts.has_agent_socket { read_settled_info(host).await.ok() } else { None } };
@@ -93,6 +90,14 @@ pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
         facts.agent = Some(info.swarm);
     }
     Ok(facts)
+}
+
+/// Like [`observe`], without the facts of the daemons. The socket unit accepts requests for an agent that never starts.
+pub async fn observe_system(host: &Host) -> Result<HostFacts, HostError> {
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed());
+    let started = now();
+    let output = host.run(include_str!("scripts/facts.sh")).await?;
+    Ok(parse_facts(&output, started..=now()))
 }
 
 pub(crate) async fn observe_engine(host: &Host) -> Result<EngineFacts, HostError> {

@@ -24,7 +24,7 @@ pub use checks::{Candidate, CheckOptions, CheckedHost, check_hosts};
 pub use concurrency::for_each_host;
 pub use destination::{Destination, SSH_LABEL};
 pub use error::{HostError, collect_all};
-pub use facts::{EngineFacts, HostFacts, PackageFormat, observe};
+pub use facts::{EngineFacts, HostFacts, PackageFormat, observe, observe_system};
 pub use host::Host;
 pub use membership::{ensure_node_labels, ensure_ready_with_labels, init_swarm, join_swarm};
 pub use package::{Package, StagedPackage};

@@ -52,7 +52,7 @@ pub(super) fn removal_keeps_the_quorum_and_the_context(cluster: &Cluster) -> Res
         Ok(())
     })?;
     host(cluster, "rm ops@h2")?.fails_with("the quorum needs 2 of the other managers")?;
-    host(cluster, "rm ops@h3")?.fails_with("--force removes the node without a login")?;
+    host(cluster, "rm ops@h3")?.fails_with("--force removes the node without its host")?;
     host(cluster, "rm --force ops@h1 ops@h3")?.ok()?;
     expect_stdout(host(cluster, "ls --format '{{.SSH}} {{.Role}}'")?, "ops@h2 Manager")
 }

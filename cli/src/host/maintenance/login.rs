@@ -67,7 +67,7 @@ async fn is_this_machine(member: &Member) -> bool {
     read_info(Client::new(Endpoint::unix(DEFAULT_SOCKET))).await.is_ok_and(|info| info.node_id == member.id.as_str())
 }
 
-async fn read_info(agent: Client) -> CliResult<SwarmInfo> {
+pub(super) async fn read_info(agent: Client) -> CliResult<SwarmInfo> {
     within(AGENT_TIMEOUT, Api::new(agent).swarm_info()).await
 }
 

@@ -89,7 +89,8 @@ fn final_availability(member: &Member) -> Availability {
 async fn check_host(member: &Member, host: &CliResult<Host>, members: &[Member], args: &RebootArgs, cli: &Cli) -> CliResult<Vec<String>> {
     let host = match host {
         Ok(host) => host,
-        Err(error) if RebootRecord::is_started(member) => return Ok(vec![format!("the host is not back yet: {error}")]),
+        // The wait for the host reports the error if it lasts.
+        Err(_) if RebootRecord::is_started(member) => return Ok(vec!["the host is not back yet".to_owned()]),
         Err(error) => return Err(error.clone()),
     };
     let programs = Programs::observe(host).await?;

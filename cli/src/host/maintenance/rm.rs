@@ -3,7 +3,7 @@
 use super::cluster::{ELECTION_TIMEOUT, collect_checks, explain_stop, print_step, read_member, read_members, update_node, wait_for_quorum};
 use super::drain::{ENGINE_TIMEOUT, check_drain, drain, is_generated_name, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
-use super::login::{connect_all, is_member, log_in};
+use super::login::{connect_all, is_member, log_in, read_info};
 use super::wait::{require, wait_for, within};
 use crate::cli::{Api, Cli};
 use crate::command_line::{Invocation, values};
@@ -17,7 +17,7 @@ use swarm_types::{NodeId, NodeState, Role};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
-    /// Remove the node even if the login to its host fails
+    /// Remove the node even if its host or its agent does not respond
     #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force: Option<bool>,
     #[command(flatten)]
@@ -35,7 +35,7 @@ impl RmArgs {
 }
 
 struct Removal {
-    /// `None` if the host has left already, or if `--force` replaces the login.
+    /// `None` if the host has left already, or if `--force` skips it.
     host: Option<Host>,
     notes: Vec<String>,
 }
@@ -85,7 +85,7 @@ async fn check_host(member: &Member, host: CliResult<Host>, args: &RmArgs, cli: 
         Err(error) if args.force == Some(true) => {
             Removal { host: None, notes: vec![error.to_string(), "run `swarm leave --force` on the host if it still exists".to_owned()] }
         }
-        Err(error) => return Err(format!("{error}\n--force removes the node without a login").into()),
+        Err(error) => return Err(format!("{error}\n--force removes the node without its host").into()),
     };
     removal.notes.extend(check_drain(member, removal.host.as_ref(), args.policy(), cli).await?);
     Ok(removal)
@@ -93,6 +93,7 @@ async fn check_host(member: &Member, host: CliResult<Host>, args: &RmArgs, cli: 
 
 async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Removal> {
     let host = host?;
+    read_info(host.agent().clone()).await.map_err(|error| error.context("the host cannot leave without its agent"))?;
     if !is_member(member, &host).await? {
         require(member.state != NodeState::Ready, format!("the node is ready, but {} is in no swarm", host.name()))?;
         return Ok(Removal { host: None, notes: Vec::new() });

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use swarm_hosts::maintenance::{HostVersion, Member, check_restart, check_restarts, plan_upgrade, select_members, sort_members};
-use swarm_hosts::{Host, Package, StagedPackage, for_each_host, observe};
+use swarm_hosts::{Host, Package, StagedPackage, for_each_host, observe_system};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpgradeArgs {
@@ -72,7 +72,7 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
 }
 
 async fn check_host(member: &Member, host: Host, package: &Package) -> CliResult<Upgrade> {
-    let facts = observe(&host).await?;
+    let facts = observe_system(&host).await?;
     require(facts.has_systemd && facts.installation.is_some(), "Swarm does not run from a package under systemd; upgrade it by hand")?;
     let programs = Programs::observe(&host).await?;
     let package = package.stage(&host, &facts).await?;
