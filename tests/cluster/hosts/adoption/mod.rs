@@ -132,10 +132,13 @@ fn finish_leaves_nothing(cluster: &Cluster) -> Result<()> {
 }
 
 fn old_stack_files_deploy(cluster: &Cluster) -> Result<()> {
-    for stack in ["shop", "ledger"] {
-        let file = repository_root().join(format!("examples/migrate/{stack}.yml"));
-        swarm_stdout(cluster, &format!("stack deploy --detach=false --resolve-image never --compose-file '{}' {stack}", file.display()))?;
-    }
+    let unchanged =
+        || ["shop_api", "shop_caller", "ledger_db"].into_iter().map(|name| cluster.containers(name)).collect::<Result<Vec<_>>>();
+    let before = unchanged()?;
+    let deploy = "xargs -P 2 -I NAME swarm stack deploy --detach=false --resolve-image never --compose-file NAME.yml NAME";
+    sh(cluster, 1, &format!("cd '{}/examples/migrate'; printf '%s\\n' shop ledger | {deploy}", repository_root().display()))?;
+    let after = unchanged()?;
+    ensure!(before == after, "the deploy replaced {before:?} with {after:?}");
     let server = "--init --constraint node.hostname==h2 --publish mode=host,published=8082,target=80 swarm-test/httpd:latest /httpd -f";
     create(cluster, &format!("--name spare --secret spare {server} -h /run/secrets"))?;
     expect_secret(cluster, 8082, "spare")?;
