@@ -149,7 +149,9 @@ export function addNode(): Action {
     verb: "Show the join command",
     fields: { role: { label: "Role", value: "worker", options: ["worker", "manager"] } },
     preview: ({ role }) => ({
-      effect: `The join command has a secret token, which makes any host a ${role} of this cluster.`,
+      effect:
+        `The join command has a secret token, which makes any host a ${role} of this cluster. ` +
+        `If you reach the host over SSH, \`${command("host add --role", role, "USER@HOST")}\` installs Swarm there and joins it instead.`,
       command: command("join-token", role),
       async apply() {
         const { JoinTokens } = await request<{ JoinTokens: { Worker: string; Manager: string } }>("GET", "/swarm");
