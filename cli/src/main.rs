@@ -1,7 +1,7 @@
 //! The `swarm` binary: a client of the Docker Engine API.
 //!
-//! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic and keeps no state between
-//! runs, so its version may differ from the daemon's.
+//! It turns flags into API requests and responses into the output of the docker CLI. It has no cluster logic, so its version may differ
+//! from the daemon's. Only `host` and `adopt` log in to the hosts, and only `adopt` keeps state between runs.
 
 mod adopt;
 mod audit;
