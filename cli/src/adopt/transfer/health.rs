@@ -1,14 +1,14 @@
 //! Waits until the services of a group run in the target swarm.
 
 use super::orchestrator::{Orchestrator, is_desired, is_running};
-use super::poll::poll;
+use super::poll::{REQUEST_TIMEOUT, poll};
 use crate::error::{CliError, CliResult};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use swarm_adopt::DockerTask;
 use swarm_adopt::transfer::{ServiceRecord, Side};
-use swarm_types::TaskState;
+use swarm_types::{TaskId, TaskState};
 use tokio::time::Instant;
 
 /// A task without a health check counts as running until it fails, so it must last this long.
@@ -36,8 +36,12 @@ pub(super) async fn await_start(target: Orchestrator<'_>, service: &ServiceRecor
 }
 
 /// Waits until all services are healthy at the same time.
-pub(super) async fn await_health(target: Orchestrator<'_>, services: &[&ServiceRecord], timeout: Duration) -> CliResult {
-    let mut running_since = BTreeMap::new();
+pub(super) async fn await_health(
+    target: Orchestrator<'_>,
+    services: &[&ServiceRecord],
+    running_since: &mut BTreeMap<TaskId, Instant>,
+    timeout: Duration,
+) -> CliResult {
     poll(timeout + UPTIME_MIN, async || {
         let mut failures = Vec::new();
         for (service, tasks) in services.iter().zip(join_all(services.iter().map(|service| target.tasks_by_name(&service.name))).await) {
@@ -55,9 +59,14 @@ pub(super) async fn await_health(target: Orchestrator<'_>, services: &[&ServiceR
 
 /// Whether a restart policy has given up on a task that the service needs.
 pub(super) async fn has_given_up(target: Orchestrator<'_>, service: &ServiceRecord) -> CliResult<bool> {
-    let tasks = target.tasks_by_name(&service.name).await?;
-    Ok((tasks.iter().filter(|task| is_desired(task)).count() as u64) < required_tasks(service, target.side)
-        && !tasks.iter().any(is_running))
+    let tasks = poll(REQUEST_TIMEOUT, async || target.tasks_by_name(&service.name).await).await?;
+    let remaining = tasks.iter().filter(|task| task.desired_state < TaskState::Shutdown).count() as u64;
+    // A program that has completed must not run again.
+    let has_failed = tasks
+        .iter()
+        .max_by_key(|task| (task.status.state.is_terminal(), task.created_at))
+        .is_some_and(|task| task.status.state == TaskState::Failed);
+    Ok(has_failed && remaining < required_tasks(service, target.side))
 }
 
 fn required_tasks(service: &ServiceRecord, target: Side) -> u64 {

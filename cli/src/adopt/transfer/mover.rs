@@ -9,9 +9,9 @@ use crate::adopt::journal::{GroupState, Journal};
 use crate::adopt::standalone::{self, Direction};
 use crate::error::{CliError, CliResult};
 use futures_util::future::try_join_all;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side, Step, parking, plan_steps};
-use tokio::sync::MutexGuard;
+use tokio::{sync::MutexGuard, time::Instant};
 
 #[derive(Clone, Copy)]
 pub(in crate::adopt) struct Mover<'a> {
@@ -67,7 +67,8 @@ struct GroupMove<'a> {
 
 impl GroupMove<'_> {
     async fn run(&mut self, side: Side) -> CliResult {
-        let (hosts, index) = (self.mover.hosts, self.index);
+        let hosts = self.mover.hosts;
+        let index = self.index;
         let target = Orchestrator::new(hosts, side);
         let group = &self.journal.adoption.groups[index];
         let name = group.name.clone();
@@ -157,18 +158,24 @@ impl GroupMove<'_> {
         standalone::reserve(target.hosts, &group.containers, direction(target.side)).await
     }
 
-    /// An overlapping service may have used up its restarts before its database moved. It then starts once more.
+    /// A service may use up its restarts before its database is ready. It then starts again, at growing intervals.
     async fn await_health(&mut self, target: Orchestrator<'_>, services: &[ServiceRecord]) -> CliResult {
-        let having = |concurrency| services.iter().filter(move |service| service.concurrency == concurrency);
-        let timeout = self.mover.timeout;
-        complete_all(having(Concurrency::Exclusive).map(|service| health::await_start(target, service, timeout))).await?;
-        for service in having(Concurrency::Overlapping) {
-            if health::has_given_up(target, service).await? {
-                target.park(&service.name).await?;
-                placement::start_services(target, self.journal, &[service]).await?;
+        let active = Vec::from_iter(services.iter().filter(|service| service.concurrency != Concurrency::Idle));
+        let mut running_since = BTreeMap::new();
+        let started = Instant::now();
+        loop {
+            let remaining = self.mover.timeout.saturating_sub(started.elapsed());
+            let outcome = health::await_health(target, &active, &mut running_since, remaining.min(started.elapsed())).await;
+            if outcome.is_ok() || started.elapsed() >= self.mover.timeout {
+                return outcome;
+            }
+            for service in &active {
+                if health::has_given_up(target, service).await? {
+                    target.park(&service.name).await?;
+                    placement::start_services(target, self.journal, &[service]).await?;
+                }
             }
         }
-        health::await_health(target, &Vec::from_iter(having(Concurrency::Exclusive).chain(having(Concurrency::Overlapping))), timeout).await
     }
 
     /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken service would otherwise block each undo.
