@@ -46,7 +46,9 @@ create_laptop() {
 
 # usage: boot_hosts bare|docker... Boots one host for each word. The laptop runs the programs in $programs.
 boot_hosts() {
-	create_roots
+	mkdir -p "$roots"
+	# Another run may be creating the same systems.
+	{ flock 9 && create_roots; } 9<"$roots"
 	create_laptop
 	number=0
 	for system in "$@"; do
