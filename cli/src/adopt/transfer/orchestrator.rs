@@ -144,9 +144,7 @@ impl<'a> Orchestrator<'a> {
             if self.side == Side::Docker && tasks.iter().any(may_be_replaced) && written_at.elapsed() > rewrite_interval {
                 rewrite_interval = rewrite_interval.saturating_mul(2);
                 written_at = Instant::now();
-                let path = format!("/services/{}", service.id);
-                let stored: StoredObject = self.get(&path).await?;
-                self.write(&path, stored.version, &stored.spec).await?;
+                self.rewrite(service).await?;
             }
             if let Some(DockerTask { id, status, desired_state, .. }) = tasks.iter().find(|task| may_start_container(task, self.side)) {
                 let states = format!("{}, desired: {desired_state}", status.state);
@@ -166,6 +164,34 @@ impl<'a> Orchestrator<'a> {
         }
         within(REQUEST_TIMEOUT, self.client.delete(&format!("/services/{}", service.id)).finish()).await?;
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || self.require_no_container(&service).await).await
+    }
+
+    /// Lets Docker delete the old tasks of a parked service. A task that its policy does not restart would keep its slot empty.
+    pub(super) async fn clear_slots(self, service: &StoredObject) -> CliResult {
+        let policy = &service.spec["TaskTemplate"]["RestartPolicy"];
+        let is_limited = matches!(policy["Condition"].as_str(), Some("none" | "on-failure")) || policy["MaxAttempts"].as_u64() > Some(0);
+        if self.side == Side::Swarm || !is_limited || parking::replicas(&service.spec).is_none() {
+            return Ok(());
+        }
+        poll(service.stop_grace() + REQUEST_TIMEOUT, async || {
+            let tasks = self.tasks(service).await?;
+            if tasks.iter().any(|task| task.desired_state != TaskState::Remove) {
+                self.rewrite(service).await?;
+            }
+            if tasks.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("Docker does not delete the old tasks of service {}", service.name()).into())
+            }
+        })
+        .await
+    }
+
+    /// Makes Docker reconcile the service.
+    async fn rewrite(self, service: &StoredObject) -> CliResult {
+        let path = format!("/services/{}", service.id);
+        let stored: StoredObject = self.get(&path).await?;
+        self.write(&path, stored.version, &stored.spec).await
     }
 
     /// Each container gets its own stop signal, and the grace period of the service.

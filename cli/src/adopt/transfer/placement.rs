@@ -59,6 +59,7 @@ pub(super) async fn start_services(orchestrator: Orchestrator<'_>, journal: &mut
         if !parking::is_parked(&stored.spec) {
             continue;
         }
+        orchestrator.clear_slots(&stored).await?;
         if service.replicas == 0 || service.data_nodes.is_empty() || orchestrator.side == Side::Swarm && service.is_pinned {
             unbound.push((stored, service));
             continue;
