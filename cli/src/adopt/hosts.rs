@@ -180,7 +180,8 @@ fn describe_node(node: &Node, known: &[HostRecord]) -> CliResult<HostRecord> {
     let id = node.id;
     let hostname = node.description.hostname.replace(|letter: char| !letter.is_ascii_graphic(), "?");
     if node.status.state == NodeState::Down {
-        return Err(format!("{hostname}: the node is down; start it, or remove it with `docker node rm {id}`").into());
+        let ours = if known.is_empty() { "" } else { ", and with `swarm node rm`" };
+        return Err(format!("{hostname}: the node is down; start it, or remove it with `docker node rm {id}`{ours}").into());
     }
     // The status of a manager often has the address 0.0.0.0.
     let manager_host = node.manager_status.as_ref().and_then(|status| status.addr.rsplit_once(':'));

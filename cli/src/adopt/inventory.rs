@@ -1,7 +1,7 @@
 //! Reads Docker's swarm from its local manager and from the engine of each host. Changes nothing.
 
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use super::secrets;
+use super::{journal::Adoption, secrets};
 use crate::cli::{Cli, decode};
 use crate::error::CliResult;
 use crate::output::warn;
@@ -11,9 +11,9 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_adopt::{Choices, DockerTask, EngineInventory, EngineVolume, HELPER_LABEL, Inventory, Plan, plan_adoption};
+use swarm_adopt::{Choices, DockerTask, EngineInventory, EngineVolume, HELPER_LABEL, Inventory, Plan, plan_adoption, transfer::Side};
 use swarm_client::Client;
-use swarm_types::{Config, Network, RegistryAuth, SCOPE_SWARM, ServiceId, Swarm, validate::ImageReference};
+use swarm_types::{Availability, Config, Network, RegistryAuth, SCOPE_SWARM, Swarm, validate::ImageReference};
 
 /// An image stays unpinned if its registry needs longer.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,8 +37,8 @@ fn parse_pair(text: &str) -> Result<(String, String), String> {
     pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| "expected two names with = between them".to_owned())
 }
 
-/// The services in `moved` cause no blocker.
-pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags, moved: &BTreeSet<ServiceId>) -> CliResult<Plan> {
+/// The services that have moved cause no blocker, and neither do the nodes that the adoption has paused.
+pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags, adoption: &Adoption) -> CliResult<Plan> {
     let choices = Choices {
         secret_files: flags.secret_file.iter().map(|(name, file)| (name.clone(), file.into())).collect(),
         volume_nodes: flags.volume_node.iter().cloned().collect(),
@@ -48,6 +48,10 @@ pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags
         secrets::read_file(file)?;
     }
     let mut inventory = hosts.local().run_step(read_manager(hosts.local())).await?;
+    for node in inventory.nodes.iter_mut().filter(|node| node.spec.availability == Availability::Pause) {
+        let earlier = adoption.pauses.get(&Side::Docker).and_then(|pause| pause.availabilities.get(&node.id));
+        node.spec.availability = earlier.copied().unwrap_or(Availability::Pause);
+    }
     let images: BTreeSet<&str> =
         inventory.services.iter().filter_map(|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str()).collect();
     let engines = on_each(hosts.iter(), async |host| Ok((host.record.docker_node_id, read_engine(&host.docker, &images).await?))).await?;
@@ -58,7 +62,7 @@ pub(super) async fn read_plan(cli: &Cli, hosts: &SwarmHosts, flags: &ChoiceFlags
     inventory.engines.extend(engines);
     inventory.registry_digests = read_digests(hosts, &inventory, &logins).await?;
     inventory.images_with_login.extend(logins.into_keys());
-    Ok(plan_adoption(&inventory, &choices, moved))
+    Ok(plan_adoption(&inventory, &choices, &adoption.moved_services()))
 }
 
 async fn read_manager(local: &SwarmHost) -> CliResult<Inventory> {

@@ -28,6 +28,8 @@ pub(super) struct Adoption {
     /// The groups that have services in our cluster, in the order of their moves.
     pub(super) groups: Vec<GroupRecord>,
     pub(super) pauses: BTreeMap<Side, Pause>,
+    /// The notes that `finish` repeats.
+    pub(super) file_changes: BTreeSet<String>,
 }
 
 /// The paused nodes of one swarm.
@@ -77,6 +79,14 @@ impl Adoption {
 
     pub(super) fn mark_unsettled(&mut self, side: Side, services: impl IntoIterator<Item = String>) {
         self.pauses.entry(side).or_default().unsettled_services.extend(services);
+    }
+
+    /// Accepts that the operator has removed the other hosts from Docker's swarm.
+    pub(super) fn set_hosts(&mut self, hosts: Vec<HostRecord>) {
+        for lost in self.hosts.iter().map(|host| host.docker_node_id).filter(|id| hosts.iter().all(|host| host.docker_node_id != *id)) {
+            self.groups.iter_mut().flat_map(|group| &mut group.services).for_each(|service| service.lose_node(lost));
+        }
+        self.hosts = hosts;
     }
 
     pub(super) fn moved_services(&self) -> BTreeSet<ServiceId> {

@@ -27,6 +27,10 @@ pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -
     print(&sections.concat())
 }
 
+pub(super) fn print_file_changes(changes: &BTreeSet<String>) -> CliResult {
+    print(&list("Put these changes into your stack files, or the next deploy reverts them", changes))
+}
+
 pub(super) fn refuse_blockers(plan: &Plan) -> CliResult {
     match plan.remarks.blockers.len() {
         0 => Ok(()),

@@ -167,6 +167,10 @@ impl ContainerMount {
     /// Whether the name has the form that an engine gives to an anonymous volume.
     #[must_use]
     pub fn has_generated_name(&self) -> bool {
-        self.name.len() == 64 && self.name.bytes().all(|byte| byte.is_ascii_hexdigit())
+        is_generated_name(&self.name)
     }
+}
+
+pub(crate) fn is_generated_name(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

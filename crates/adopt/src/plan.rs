@@ -143,7 +143,14 @@ pub struct Remarks {
     pub notes: BTreeSet<String>,
 }
 
+pub(crate) const FILE_ADVICE: &str = " Put this into the stack file before its next deploy.";
+
 impl Remarks {
+    /// Returns the notes on the changes that a deploy of the old stack files would revert.
+    pub fn file_changes(&self) -> impl Iterator<Item = &str> {
+        self.notes.iter().filter_map(|note| note.strip_suffix(FILE_ADVICE))
+    }
+
     pub(crate) fn block(&mut self, object: &str, text: impl std::fmt::Display) {
         self.blockers.insert(format!("{object}: {text}"));
     }

@@ -17,7 +17,9 @@ pub(super) async fn check_parked_services(hosts: &SwarmHosts, adoption: &Adoptio
         let name = &service.name;
         let Some(stored) = Orchestrator::new(hosts, Side::Docker).find(name).await? else { continue };
         if service.concurrency != Concurrency::Idle && !parking::is_parked(&stored.spec) {
-            failures.push(format!("service {name} has moved, but Docker runs it again: stop it there, or run `swarm adopt undo`").into());
+            let command = parking::park_command(&stored.spec);
+            failures
+                .push(format!("service {name} has moved, but was deployed in Docker again: run `{command}`, or `swarm adopt undo`").into());
         } else if !service.matches(&stored.spec, &service.docker_digest) {
             warn(&format!("WARNING: service {name} was changed in Docker after its move, and Swarm lacks that change"));
         }

@@ -4,7 +4,7 @@ use super::flags::{MoveFlags, PlanFlags};
 use super::{changes, undo};
 use crate::adopt::hosts::SwarmHosts;
 use crate::adopt::journal::{Adoption, GroupState, Journal, Phase};
-use crate::adopt::transfer::{Mover, SignalGuard, announce, prepare_group};
+use crate::adopt::transfer::{Mover, SignalGuard, announce, pause_docker, prepare_group, recover};
 use crate::adopt::{claim, cluster, copy, inventory, report};
 use crate::cli::Cli;
 use crate::error::CliResult;
@@ -20,13 +20,14 @@ pub(super) async fn plan(flags: &PlanFlags, cli: &Cli) -> CliResult {
 pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> CliResult {
     let mut journal = Journal::open()?;
     let hosts = connect(flags, &journal.adoption).await?;
+    journal.adoption.set_hosts(hosts.records());
     let signals = SignalGuard::default();
     let mover = Mover { hosts: &hosts, signals: &signals, timeout: moves.timeout() };
     let work = async {
         continue_interrupted_run(mover, &mut journal).await?;
         let plan = review_plan(flags, &hosts, &journal.adoption, cli).await?;
         moves.require_consent("Adopt this swarm?").await?;
-        begin(&hosts, &mut journal).await?;
+        begin(&hosts, &plan, &mut journal).await?;
         let ids = ensure_cluster(flags, &hosts, &plan, &mut journal).await?;
         for group in &plan.groups {
             if !has_moved(group, &journal.adoption) {
@@ -34,6 +35,7 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
                 mover.move_or_return(&mut journal, index, Side::Swarm).await?;
             }
         }
+        pause_docker(&hosts, &mut journal).await?;
         journal.commit(|adoption| adoption.phase = Phase::Moved)
     };
     signals.run(Box::pin(work)).await?;
@@ -69,7 +71,7 @@ async fn continue_interrupted_run(mover: Mover<'_>, journal: &mut Journal) -> Cl
 async fn review_plan(flags: &PlanFlags, hosts: &SwarmHosts, adoption: &Adoption, cli: &Cli) -> CliResult<Plan> {
     changes::check_parked_services(hosts, adoption).await?;
     let moved = adoption.moved_services();
-    let mut plan = inventory::read_plan(cli, hosts, &flags.choices, &moved).await?;
+    let mut plan = inventory::read_plan(cli, hosts, &flags.choices, adoption).await?;
     let checked = cluster::check(hosts, &flags.cluster).await?;
     plan.remarks.blockers.extend(checked.problems);
     for group in plan.groups.iter().filter(|group| has_moved(group, adoption)) {
@@ -93,16 +95,17 @@ fn has_moved(group: &Group, adoption: &Adoption) -> bool {
     group.services.iter().any(|service| moved.contains(&service.docker_id))
 }
 
-async fn begin(hosts: &SwarmHosts, journal: &mut Journal) -> CliResult {
+async fn begin(hosts: &SwarmHosts, plan: &Plan, journal: &mut Journal) -> CliResult {
     if matches!(journal.adoption.phase, Phase::NotStarted) {
         // Another manager may have begun while the question was open.
         claim::require_unclaimed().await?;
     }
     journal.commit(|adoption| {
         adoption.phase = Phase::Moving;
-        adoption.hosts = hosts.records();
+        adoption.file_changes.extend(plan.remarks.file_changes().map(str::to_owned));
     })?;
-    claim::ensure(hosts.local()).await
+    claim::ensure(hosts.local()).await?;
+    recover(hosts, journal).await
 }
 
 /// Creates all but the services. Only what this call creates joins the baseline.

@@ -91,6 +91,7 @@ async fn run_finish(args: &FinishArgs) -> CliResult {
         }
     };
     finish::run(&hosts, &record).await?;
+    crate::adopt::report::print_file_changes(&journal.adoption.file_changes)?;
     journal.delete()?;
     doctor::check_cluster(&Api::new(hosts.local().agent.clone())).await
 }

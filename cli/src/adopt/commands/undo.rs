@@ -4,7 +4,7 @@ use super::changes;
 use super::flags::MoveFlags;
 use crate::adopt::hosts::{SshFlags, SwarmHosts};
 use crate::adopt::journal::{GroupState, Journal, Phase};
-use crate::adopt::transfer::{Mover, Orchestrator, SignalGuard, announce};
+use crate::adopt::transfer::{Mover, Orchestrator, SignalGuard, announce, recover};
 use crate::adopt::{claim, cluster, helpers};
 use crate::command_line::values;
 use crate::error::CliResult;
@@ -39,6 +39,7 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
         Phase::Moving | Phase::Moved | Phase::Dissolving => {}
     }
     let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
+    journal.adoption.set_hosts(hosts.records());
     claim::ensure(hosts.local()).await?;
     let has_cluster = !journal.adoption.baseline.is_empty() && !matches!(journal.adoption.phase, Phase::Dissolving);
     let new_services = if has_cluster { review(args, &hosts, &journal).await? } else { Vec::new() };
@@ -49,14 +50,18 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
         // A new service may write to the volume of an adopted one.
         let swarm = Orchestrator::new(&hosts, Side::Swarm);
         try_join_all(new_services.iter().map(|name| swarm.remove(name))).await?;
+        // A deploy in Docker may have left tasks of any group, which would start when the nodes resume.
+        for index in 0..journal.adoption.groups.len() {
+            if journal.adoption.groups[index].state == GroupState::In(Side::Swarm) {
+                begin_return(&hosts, &mut journal, index).await?;
+            }
+        }
+        recover(&hosts, &mut journal).await?;
         for index in (0..journal.adoption.groups.len()).rev() {
             match journal.adoption.groups[index].state {
                 GroupState::In(Side::Docker) => mover.discard(&mut journal, index).await?,
                 GroupState::MovingTo(_) => mover.move_group(&mut journal, index, Side::Docker).await?,
-                GroupState::In(Side::Swarm) => {
-                    begin_return(&hosts, &mut journal, index).await?;
-                    mover.move_or_return(&mut journal, index, Side::Docker).await?;
-                }
+                GroupState::In(Side::Swarm) => mover.move_or_return(&mut journal, index, Side::Docker).await?,
             }
         }
         dissolve(&hosts, &mut journal).await
@@ -122,7 +127,8 @@ async fn begin_return(hosts: &SwarmHosts, journal: &mut Journal, index: usize) -
         if service.replicas > 0 {
             service.running_tasks = service.running_tasks.min(service.replicas);
         }
-        service.returning_tasks = service.running_tasks.min(running);
+        service.running_tasks = service.running_tasks.min(running);
+        service.returning_tasks = service.running_tasks;
     }
     journal.commit(|adoption| {
         adoption.phase = Phase::Moving;

@@ -29,7 +29,7 @@ impl Direction {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(in crate::adopt) struct ContainerRecord {
-    pub(super) node: NodeId,
+    pub(in crate::adopt) node: NodeId,
     pub(super) id: String,
     pub(super) name: String,
     pub(super) was_running: bool,

@@ -14,5 +14,6 @@ mod verify;
 
 pub(super) use mover::Mover;
 pub(super) use orchestrator::{Orchestrator, StoredObject};
+pub(super) use placement::{pause_docker, recover};
 pub(super) use prepare::prepare_group;
 pub(super) use signals::{SignalGuard, announce};

@@ -115,7 +115,7 @@ impl GroupMove<'_> {
                 announce(&format!("{}: switching", group.name));
                 Ok(())
             }
-            Step::PauseNodes => placement::pause_nodes(docker, self.journal, None).await,
+            Step::PauseNodes => placement::pause_nodes(docker, self.journal, &[]).await,
             Step::Verify => {
                 let verified = try_join_all(services.iter().map(|service| verify_service(source, service))).await?;
                 self.journal.commit(|adoption| adoption.groups[self.index].services = verified)
@@ -152,7 +152,7 @@ impl GroupMove<'_> {
         for service in group.services.iter().filter(|service| service.concurrency == Concurrency::Exclusive) {
             let stored = target.require(&service.name).await?;
             if parking::is_parked(&stored.spec) {
-                target.await_stop(&stored).await?;
+                target.park(&service.name).await?;
             }
         }
         standalone::reserve(target.hosts, &group.containers, direction(target.side)).await

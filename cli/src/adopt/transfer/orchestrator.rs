@@ -29,6 +29,12 @@ pub(in crate::adopt) struct Orchestrator<'a> {
     pub(super) client: &'a Client,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    Ordered,
+    Complete,
+}
+
 /// A service, a node or the cluster.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -125,6 +131,15 @@ impl<'a> Orchestrator<'a> {
 
     /// Returns when no container of the service runs, and none can start.
     pub(super) async fn park(self, name: &str) -> CliResult {
+        self.park_until(name, Stop::Complete).await
+    }
+
+    /// Returns when the manager assigns no more tasks of the service. Its containers may still run.
+    pub(super) async fn withdraw_tasks(self, name: &str) -> CliResult {
+        self.park_until(name, Stop::Ordered).await
+    }
+
+    async fn park_until(self, name: &str, stop: Stop) -> CliResult {
         let Some(service) = poll(REQUEST_TIMEOUT, async || self.find(name).await).await? else { return Ok(()) };
         self.update_service(&service, |spec| {
             parking::park(spec);
@@ -133,10 +148,10 @@ impl<'a> Orchestrator<'a> {
             }
         })
         .await?;
-        self.await_stop(&service).await
+        self.await_stop(&service, stop).await
     }
 
-    pub(super) async fn await_stop(self, service: &StoredObject) -> CliResult {
+    async fn await_stop(self, service: &StoredObject, stop: Stop) -> CliResult {
         let mut rewrite_interval = REWRITE_INTERVAL;
         let mut written_at = Instant::now();
         poll(service.stop_grace() * 2 + REQUEST_TIMEOUT, async || {
@@ -145,6 +160,9 @@ impl<'a> Orchestrator<'a> {
                 rewrite_interval = rewrite_interval.saturating_mul(2);
                 written_at = Instant::now();
                 self.rewrite(service).await?;
+            }
+            if stop == Stop::Ordered && !tasks.iter().any(may_be_replaced) {
+                return Ok(());
             }
             if let Some(DockerTask { id, status, desired_state, .. }) = tasks.iter().find(|task| may_start_container(task, self.side)) {
                 let states = format!("{}, desired: {desired_state}", status.state);

@@ -2,27 +2,43 @@
 
 use super::orchestrator::{Orchestrator, StoredObject};
 use super::poll::{REQUEST_TIMEOUT, complete_all, poll};
+use super::signals::announce;
 use crate::adopt::{cluster, hosts::SwarmHosts, journal::Journal};
 use crate::error::CliResult;
+use crate::output::warn;
 use futures_util::future::try_join_all;
 use std::collections::BTreeSet;
 use swarm_adopt::transfer::{ServiceRecord, Side, parking};
 use swarm_types::{Availability, Node, NodeId};
 
-/// Leaves at most one node active. The running tasks of a paused node continue.
-pub(super) async fn pause_nodes(orchestrator: Orchestrator<'_>, journal: &mut Journal, active: Option<NodeId>) -> CliResult {
+/// Leaves only these nodes active. The running tasks of a paused node continue.
+pub(super) async fn pause_nodes(orchestrator: Orchestrator<'_>, journal: &mut Journal, active: &[NodeId]) -> CliResult {
     let mut nodes: Vec<Node> = orchestrator.get("/nodes").await?;
-    if let Some(node) = nodes.iter().find(|node| Some(node.id) == active && node.spec.availability == Availability::Drain) {
+    if let Some(node) = nodes.iter().find(|node| active.contains(&node.id) && node.spec.availability == Availability::Drain) {
         return Err(format!("node {} has the data, but is drained in {}: activate it", node.description.hostname, orchestrator.side).into());
     }
-    nodes.retain(|node| (node.spec.availability == Availability::Active) != (Some(node.id) == active));
+    nodes.retain(|node| (node.spec.availability == Availability::Active) != active.contains(&node.id));
     journal.commit(|adoption| {
         for node in &nodes {
             adoption.pauses.entry(orchestrator.side).or_default().availabilities.entry(node.id).or_insert(node.spec.availability);
         }
     })?;
-    let changes = nodes.iter().map(|node| (node.id, if Some(node.id) == active { Availability::Active } else { Availability::Pause }));
+    let changes = nodes.iter().map(|node| (node.id, if active.contains(&node.id) { Availability::Active } else { Availability::Pause }));
     set_availabilities(orchestrator, changes).await
+}
+
+/// Keeps a deploy in Docker from starting a second writer of a volume, once all groups have moved.
+///
+/// After a reboot, Docker attaches the helper of a standalone container only on an active node.
+pub(in crate::adopt) async fn pause_docker(hosts: &SwarmHosts, journal: &mut Journal) -> CliResult {
+    let docker = Orchestrator::new(hosts, Side::Docker);
+    let containers = journal.adoption.groups.iter().flat_map(|group| &group.containers);
+    let mut active: Vec<Node> = docker.get("/nodes").await?;
+    active.retain(|node| node.spec.availability == Availability::Active && containers.clone().any(|container| container.node == node.id));
+    pause_nodes(docker, journal, &Vec::from_iter(active.iter().map(|node| node.id))).await?;
+    let exception = if active.is_empty() { "" } else { ", except those with standalone containers" };
+    announce(&format!("Docker's nodes stay paused{exception}. Deploy nothing there: a second task could damage a volume."));
+    Ok(())
 }
 
 /// Restores the availabilities. Each unsettled service must be parked or placed by now.
@@ -35,11 +51,11 @@ pub(super) async fn resume_nodes(orchestrator: Orchestrator<'_>, journal: &mut J
     journal.commit(|adoption| drop(adoption.pauses.remove(&orchestrator.side)))
 }
 
-/// Makes both swarms safe after a switch that did not complete.
-pub(super) async fn recover(hosts: &SwarmHosts, journal: &mut Journal) -> CliResult {
+/// Makes both swarms safe after a switch that did not complete. It needs only the managers, so a lost host keeps no node paused.
+pub(in crate::adopt) async fn recover(hosts: &SwarmHosts, journal: &mut Journal) -> CliResult {
     while let Some((side, pause)) = journal.adoption.pauses.first_key_value() {
         let orchestrator = Orchestrator::new(hosts, *side);
-        complete_all(pause.unsettled_services.iter().map(|name| orchestrator.park(name))).await?;
+        complete_all(pause.unsettled_services.iter().map(|name| orchestrator.withdraw_tasks(name))).await?;
         resume_nodes(orchestrator, journal).await?;
     }
     Ok(())
@@ -76,14 +92,18 @@ async fn place_slots(orchestrator: Orchestrator<'_>, journal: &mut Journal, stor
     let old_tasks: BTreeSet<_> = orchestrator.tasks(stored).await?.iter().map(|task| task.id).collect();
     let our_ids = if orchestrator.side == Side::Swarm { Some(cluster::node_ids(orchestrator.hosts).await?) } else { None };
     // A slot that had neither a task nor a volume takes a node whose data no other slot uses, or else any node with data.
-    let unused = service.data_nodes.iter().filter(|node| service.slots.values().all(|used| used != *node));
-    let mut spare_nodes = unused.chain(service.data_nodes.iter().cycle());
+    let present = service.data_nodes.iter().filter(|node| orchestrator.hosts.get(**node).is_ok());
+    let unused = present.clone().filter(|node| service.slots.values().all(|used| used != *node));
+    let mut spare_nodes = unused.chain(present.cycle());
     for slot in 1..=service.replicas {
         let planned = service.slots.get(&slot);
-        let node = *planned.or_else(|| spare_nodes.next()).expect("the service has a node with data");
+        let Some(&node) = planned.or_else(|| spare_nodes.next()) else {
+            warn(&format!("WARNING: service {} stays at 0 replicas, because its data was on a removed node", service.name));
+            break;
+        };
         let host = orchestrator.hosts.get(node)?.name();
         let node = our_ids.as_ref().map_or(Some(&node), |ids| ids.get(&node)).copied().ok_or(format!("{host} has left the cluster"))?;
-        pause_nodes(orchestrator, journal, Some(node)).await?;
+        pause_nodes(orchestrator, journal, &[node]).await?;
         scale(orchestrator, stored, service, slot).await?;
         poll(REQUEST_TIMEOUT, async || {
             let mut tasks = orchestrator.tasks(stored).await?;

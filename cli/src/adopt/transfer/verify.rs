@@ -58,7 +58,11 @@ async fn locate_in_swarm(swarm: Orchestrator<'_>, service: &mut ServiceRecord) -
     let nodes: Vec<Node> = swarm.get("/nodes").await?;
     for used in swarm.get::<Vec<VolumeUse>>(&format!("/swarm/volume-uses?service={}", stored.id)).await? {
         let [node] = Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node))[..] else {
-            return Err(format!("volume {} is on {}, and no single node has this name", used.volume, used.node).into());
+            return Err(format!(
+                "volume {0} is on {1}, and no single node has this name; if that node is lost, run `swarm volume forget {0}`",
+                used.volume, used.node
+            )
+            .into());
         };
         slots.insert(used.slot, node.id);
     }

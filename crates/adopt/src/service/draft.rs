@@ -63,10 +63,6 @@ impl<'a> ServiceDraft<'a> {
 
     /// Ends the note on a change that the next `stack deploy` would revert.
     pub(super) fn file_advice(&self) -> &'static str {
-        if self.plan.spec.labels.contains_key(swarm_types::STACK_LABEL) {
-            " Put this into the stack file before its next deploy."
-        } else {
-            ""
-        }
+        if self.plan.spec.labels.contains_key(swarm_types::STACK_LABEL) { crate::plan::FILE_ADVICE } else { "" }
     }
 }

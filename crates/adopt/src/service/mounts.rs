@@ -35,6 +35,13 @@ pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
         name_anonymous_volumes(draft, &mut mounts, &containers);
     }
     draft.plan.anonymous_task = running.first().filter(|_| !draft.plan.anonymous_mounts.is_empty()).map(|task| task.id);
+    // After an undo Docker's spec has the name too, but the stack file still lacks it.
+    for mount @ Mount { target, source, .. } in mounts.iter().filter(|mount| crate::inventory::is_generated_name(&mount.source)) {
+        draft.note(format!("keeps its anonymous volume at {target}, as the external volume {source}.{}", draft.file_advice()));
+        if !draft.plan.anonymous_mounts.contains(mount) {
+            draft.plan.anonymous_mounts.push(mount.clone());
+        }
+    }
     draft.container().mounts = mounts;
 }
 
@@ -125,12 +132,6 @@ fn name_anonymous_volumes(draft: &mut ServiceDraft, mounts: &mut Vec<Mount>, con
             target: actual.destination.clone(),
             ..declared.unwrap_or_default()
         };
-        draft.note(format!(
-            "keeps its anonymous volume at {}, as the external volume {}.{}",
-            mount.target,
-            mount.source,
-            draft.file_advice()
-        ));
         draft.plan.anonymous_mounts.push(mount.clone());
         mounts.push(mount);
     }

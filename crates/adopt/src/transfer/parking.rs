@@ -30,6 +30,13 @@ pub fn park(spec: &mut Value) {
     }
 }
 
+/// Returns the command with which an operator parks the service.
+#[must_use]
+pub fn park_command(spec: &Value) -> String {
+    let flag = if replicas(spec).is_some() { "--replicas 0".to_owned() } else { format!("--constraint-add {CONSTRAINT}") };
+    format!("docker service update -d {flag} {}", spec["Name"].as_str().unwrap_or_default())
+}
+
 /// A global service ignores `count`.
 pub fn unpark(spec: &mut Value, count: u64) {
     if replicas(spec).is_some() {

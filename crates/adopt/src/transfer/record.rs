@@ -49,6 +49,15 @@ impl ServiceRecord {
         parking::digest_spec(spec, &self.anonymous_mounts) == digest
             && parking::replicas(spec).is_none_or(|count| count == 0 || count == self.replicas)
     }
+
+    /// Expects no task from a node that is lost. It stays among the data nodes, because a service without any starts anywhere.
+    pub fn lose_node(&mut self, node: NodeId) {
+        let slots = self.slots.values().filter(|used| **used == node).count() as u64;
+        self.slots.retain(|_, used| *used != node);
+        let tasks = if self.replicas > 0 { slots } else { u64::from(self.data_nodes.is_empty() || self.data_nodes.contains(&node)) };
+        self.running_tasks = self.running_tasks.saturating_sub(tasks);
+        self.returning_tasks = self.returning_tasks.min(self.running_tasks);
+    }
 }
 
 /// Returns the records in the order of the group's services.

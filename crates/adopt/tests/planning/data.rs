@@ -84,3 +84,23 @@ fn only_a_single_task_can_keep_its_anonymous_volume() {
     world.choices.renew_anonymous_volumes.insert("db".into());
     assert!(world.planned("db").anonymous_mounts.is_empty());
 }
+
+#[test]
+fn a_volume_that_an_undo_has_named_is_still_missing_in_the_stack_file() {
+    let name = "a".repeat(64);
+    let mut spec = mount("volume", &name);
+    spec["Labels"] = json!({swarm_types::STACK_LABEL: "shop"});
+    let plan = World::new().volume(&name, &[2]).service("db", 1, spec).running(1, 2).plan();
+    assert!(plan.remarks.file_changes().any(|change| change.contains(&name)));
+    assert_eq!(plan.groups[0].services[0].anonymous_mounts.len(), 1);
+}
+
+#[test]
+fn a_move_does_not_wait_for_the_tasks_of_a_lost_node() {
+    let world = World::new().volume("data", &[2, 3]).service("db", 2, mount("volume", "data")).running(1, 2).running(2, 3);
+    let mut record = swarm_adopt::transfer::record_services(&world.plan().groups[0]).remove(0);
+    for (lost, tasks) in [(1, 2), (2, 1), (3, 0)] {
+        record.lose_node(node(lost));
+        assert_eq!((record.running_tasks, record.returning_tasks, record.data_nodes.len()), (tasks, tasks, 2));
+    }
+}
