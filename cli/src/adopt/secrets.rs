@@ -8,7 +8,7 @@ use super::hosts::{SwarmHost, SwarmHosts, read};
 use super::retry::{require, retry};
 use crate::error::{CliError, CliResult};
 use crate::query::Filters;
-use crate::service::logs::stream::{Frame, FrameDecoder};
+use crate::service::logs::stream::FrameDecoder;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -124,11 +124,5 @@ async fn run_command(docker: &Client, container: &str, command: &[&str]) -> CliR
     })
     .await?;
     require(code == 0, format!("`{}` exited with {code}; supply the value with --secret-file", command.join(" ")))?;
-    let mut decoder = FrameDecoder::default();
-    decoder.extend(&frames);
-    let mut output = Vec::new();
-    while let Some(Frame { text, .. }) = decoder.next()? {
-        output.extend(text);
-    }
-    decoder.finish().map(|()| output)
+    FrameDecoder::decode_all(&frames)
 }

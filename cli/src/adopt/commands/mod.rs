@@ -50,6 +50,9 @@ struct FinishArgs {
 }
 
 pub(crate) async fn run(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    if let Some(command) = args.plan.args.first().filter(|word| <AdoptCommand as clap::Subcommand>::has_subcommand(word)) {
+        return Err(format!("put the options after `swarm adopt {command}`").into());
+    }
     invocation.no_args(match &args.command {
         None => &args.plan.args,
         Some(AdoptCommand::Plan(flags)) => &flags.args,

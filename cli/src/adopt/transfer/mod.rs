@@ -3,6 +3,7 @@
 //! An exclusive service starts in one swarm only when it is parked in the other and no engine runs a container of it.
 
 mod health;
+mod logs;
 mod mover;
 mod orchestrator;
 mod placement;

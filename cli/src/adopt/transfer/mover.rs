@@ -106,7 +106,7 @@ impl GroupMove<'_> {
             Step::Start(batch) => placement::start_services(target, self.journal, &select(batch)).await,
             Step::AwaitStart(batch) => {
                 let started = complete_all(select(batch).into_iter().map(|service| health::await_start(target, service, timeout))).await;
-                self.relax_return(target, started).await
+                self.review_wait(target, started).await
             }
             Step::BeginSwitch => {
                 if self.switch.is_none() {
@@ -139,7 +139,7 @@ impl GroupMove<'_> {
             }
             Step::AwaitHealth => {
                 let healthy = self.await_health(target, &services).await;
-                self.relax_return(target, healthy).await
+                self.review_wait(target, healthy).await
             }
             Step::PassPorts => ports::pass_ports(target, &services).await,
         }
@@ -179,8 +179,10 @@ impl GroupMove<'_> {
     }
 
     /// After a failed wait in Docker, the next return needs no more tasks than we run. A broken service would otherwise block each undo.
-    async fn relax_return(&mut self, target: Orchestrator<'_>, outcome: CliResult) -> CliResult {
-        if outcome.is_err() && target.side == Side::Docker {
+    async fn review_wait(&mut self, target: Orchestrator<'_>, outcome: CliResult) -> CliResult {
+        if outcome.is_err() && target.side == Side::Swarm {
+            super::logs::show_failures(target, &self.journal.adoption.groups[self.index].services).await;
+        } else if outcome.is_err() {
             let mut services = self.journal.adoption.groups[self.index].services.clone();
             for service in &mut services {
                 service.returning_tasks = service.returning_tasks.min(target.opposite().count_running(&service.name).await?);

@@ -31,6 +31,17 @@ pub(crate) struct FrameDecoder {
 }
 
 impl FrameDecoder {
+    /// Returns the text of a complete stream.
+    pub(crate) fn decode_all(frames: &[u8]) -> CliResult<Vec<u8>> {
+        let mut decoder = Self::default();
+        decoder.extend(frames);
+        let mut output = Vec::new();
+        while let Some(Frame { text, .. }) = decoder.next()? {
+            output.extend(text);
+        }
+        decoder.finish().map(|()| output)
+    }
+
     pub(crate) fn extend(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.read);
         self.read = 0;
