@@ -72,6 +72,9 @@ fn services_move_under_traffic(cluster: &Cluster) -> Result<()> {
     let early_before = read_traffic(cluster, "early")?;
     mesh::with_client(cluster, || adopt(cluster, &["--yes"]))?;
     expect_adopted(cluster)?;
+    // The standalone container needs an active node.
+    let nodes = sh(cluster, 1, "docker node inspect --format '{{.Spec.Availability}}' h1 h2 h3")?;
+    ensure!(nodes == "pause\npause\nactive", "a deploy in Docker could start tasks: {nodes}");
     let early = read_traffic(cluster, "early")?;
     ensure!(early == early_before, "the first requests of the new caller failed: {early:?}");
     let networks = "network ls --filter scope=swarm --format {{.Name}}";
