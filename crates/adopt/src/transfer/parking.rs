@@ -30,11 +30,11 @@ pub fn park(spec: &mut Value) {
     }
 }
 
-/// Returns the command with which an operator parks the service.
+/// Returns the command with which an operator parks the service in Docker. `DOCKER_HOST` may already name our socket.
 #[must_use]
 pub fn park_command(spec: &Value) -> String {
     let flag = if replicas(spec).is_some() { "--replicas 0".to_owned() } else { format!("--constraint-add {CONSTRAINT}") };
-    format!("docker service update -d {flag} {}", spec["Name"].as_str().unwrap_or_default())
+    format!("docker -H unix:///var/run/docker.sock service update -d {flag} {}", spec["Name"].as_str().unwrap_or_default())
 }
 
 /// A global service ignores `count`.
