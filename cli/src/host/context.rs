@@ -22,7 +22,15 @@ usermod --append --groups docker "$SUDO_USER"
 pub(super) struct StoredContext {
     /// `None` unless the endpoint is an agent's socket over SSH.
     pub(super) destination: Option<Destination>,
+    pub(super) state: ContextState,
     is_ours: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ContextState {
+    /// Its host has yet to create the swarm.
+    Pending,
+    Established,
 }
 
 pub(super) fn read_context(name: &str, cli: &Cli) -> CliResult<Option<StoredContext>> {
@@ -33,13 +41,14 @@ pub(super) fn read_context(name: &str, cli: &Cli) -> CliResult<Option<StoredCont
         Err(error) => return Err(CliError::new(format!("{}: {error}", path.display()))),
     };
     let destination = metadata["Endpoints"]["docker"]["Host"].as_str().and_then(|url| url.strip_suffix(DEFAULT_SOCKET)?.parse().ok());
-    Ok(Some(StoredContext { destination, is_ours: metadata["Metadata"]["Description"] == DESCRIPTION }))
+    let state = if metadata["Metadata"]["Pending"] == true { ContextState::Pending } else { ContextState::Established };
+    Ok(Some(StoredContext { destination, state, is_ours: metadata["Metadata"]["Description"] == DESCRIPTION }))
 }
 
-pub(super) fn write_context(name: &str, destination: &Destination, cli: &Cli) -> CliResult {
+pub(super) fn write_context(name: &str, destination: &Destination, state: ContextState, cli: &Cli) -> CliResult {
     let metadata = json!({
         "Name": name,
-        "Metadata": {"Description": DESCRIPTION},
+        "Metadata": {"Description": DESCRIPTION, "Pending": state == ContextState::Pending},
         "Endpoints": {"docker": {"Host": format!("ssh://{destination}{DEFAULT_SOCKET}"), "SkipTLSVerify": false}},
     });
     let path = context_metadata_path(&cli.config_dir, name);
@@ -67,6 +76,6 @@ pub(super) async fn repoint_context(successor: &Host, cli: &Cli) -> CliResult {
         return Ok(());
     };
     grant_socket_access(successor).await?;
-    write_context(&cli.context, destination, cli)?;
+    write_context(&cli.context, destination, ContextState::Established, cli)?;
     print_line(&format!("The context {:?} now uses {destination}.", cli.context))
 }

@@ -18,6 +18,7 @@ mod probe;
 mod requirements;
 mod roles;
 mod shell;
+mod terminal;
 
 pub use addresses::choose_address;
 pub use checks::{Candidate, CheckOptions, CheckedHost, check_hosts};

@@ -1,6 +1,8 @@
 //! Starts scripts as root, on this machine or over one shared ssh connection.
 
 use crate::destination::Destination;
+use crate::terminal::TerminalLoan;
+use rustix::process::{Signal, kill_current_process_group};
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -17,8 +19,9 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Runs the first line of standard input. It has no character that fish or csh interpret inside single quotes.
 const BOOTSTRAP: &str = r#"IFS= read -r script && eval "$(printf %b "$script")""#;
 const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin\"";
-/// Runs its arguments and then removes the directory `$0`, also after Ctrl-C.
-const RUN_AND_REMOVE: &str = r#"trap : HUP INT TERM; "$@"; status=$?; rm -rf "$0"; exit $status"#;
+/// Runs its arguments and then removes the directory `$0`, also after Ctrl-C. No shell could continue it after Ctrl-Z.
+const RUN_AND_REMOVE: &str = r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
+const INTERRUPTED: &str = "the login was interrupted";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Includes the time that the operator needs for a prompt.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -74,13 +77,24 @@ impl Shell {
             unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
         }
         add_remote_shell(&mut command, destination, "");
+        let loan = may_prompt.then(|| TerminalLoan::new(&mut command)).transpose()?;
         let stream = CommandStream::spawn(&mut command, describe_failure)?;
         directory.disable_cleanup(true);
         let login = async {
             let mut master = send_script(stream, "id -u; read -r _").await?;
             Ok((read_line(&mut master).await?, master))
         };
-        let (uid, master) = with_timeout(if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT }, login).await?;
+        let login = with_timeout(if may_prompt { PROMPT_TIMEOUT } else { START_TIMEOUT }, login).await;
+        match (loan, &login) {
+            (Some(loan), Ok(_)) => loan.finish(),
+            // Ctrl-C at a prompt has reached only ssh.
+            (Some(loan), Err(error)) if error.to_string() == INTERRUPTED => {
+                drop(loan);
+                kill_current_process_group(Signal::INT)?;
+            }
+            _ => {}
+        }
+        let (uid, master) = login?;
         Ok(Self::new(Some(SshConnection { destination: destination.clone(), control_socket, _master: Mutex::new(master) }), uid != "0"))
     }
 
@@ -141,6 +155,7 @@ fn describe_failure(status: ExitStatus, stderr: &str) -> String {
         Some("") if is_ssh_failure => "the ssh connection was lost".into(),
         Some("") => format!("a script failed ({status})"),
         Some(output) => output.into(),
+        None if status.code() == Some(130) => INTERRUPTED.into(),
         None => match stderr.trim().lines().last() {
             Some(line) if !is_ssh_failure && line.contains("sudo") => {
                 format!("cannot become root ({line}); log in as root, or allow this user sudo without a password")

@@ -6,14 +6,14 @@ mod target;
 
 pub(super) use flags::{AddArgs, EXAMPLES};
 
-use super::context::{grant_socket_access, write_context};
+use super::context::{ContextState, grant_socket_access, write_context};
 use super::progress::Progress;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::doctor;
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print, print_line, warn};
-use plan::{HostPlan, Plan, build_plan};
+use plan::{ContextPlan, HostPlan, Plan, build_plan};
 use swarm_hosts::{Candidate, ensure_ready_with_labels, for_each_host, init_swarm, join_swarm};
 use swarm_types::Role;
 use target::TargetSwarm;
@@ -35,10 +35,11 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     }
     print_line("")?;
     // The context comes first. After an interruption it keeps a run with other hosts from creating a second swarm.
-    if let Some(context) = context.as_ref().filter(|context| !context.exists) {
-        write_context(&context.name, &context.destination, cli)?;
+    if let Some(context) = context.as_ref().filter(|context| context.state.is_none()) {
+        write_context(&context.name, &context.destination, ContextState::Pending, cli)?;
     }
-    let target = add_hosts(&hosts, target).await.map_err(|error| format!("{error}\nRun the command again to continue."))?;
+    let target =
+        add_hosts(&hosts, target, context.as_ref(), cli).await.map_err(|error| format!("{error}\nRun the command again to continue."))?;
     // The hosts remove their copies of the package.
     drop(hosts);
     print_line("")?;
@@ -50,7 +51,7 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
 }
 
 /// A host that fails does not stop the others, unless it was to create the swarm.
-async fn add_hosts(hosts: &[HostPlan], target: Option<TargetSwarm>) -> CliResult<TargetSwarm> {
+async fn add_hosts(hosts: &[HostPlan], target: Option<TargetSwarm>, context: Option<&ContextPlan>, cli: &Cli) -> CliResult<TargetSwarm> {
     let progress = &Progress::new(hosts.iter().map(|plan| plan.checked.candidate.host.name()));
     let record_failure = |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
     let installed = for_each_host(hosts, async |plan| install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan));
@@ -66,6 +67,9 @@ async fn add_hosts(hosts: &[HostPlan], target: Option<TargetSwarm>) -> CliResult
             }
         },
     };
+    if let Some(context) = context.filter(|context| context.state != Some(ContextState::Established)) {
+        write_context(&context.name, &context.destination, ContextState::Established, cli)?;
+    }
     let joined = for_each_host(installed, async |plan| {
         let plan = plan?;
         join(plan, &target, progress).await.inspect_err(|_| record_failure(plan))

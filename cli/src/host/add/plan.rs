@@ -4,7 +4,7 @@ use super::flags::AddArgs;
 use super::target::TargetSwarm;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::host::context::read_context;
+use crate::host::context::{ContextState, read_context};
 use std::net::{IpAddr, SocketAddr};
 use swarm_hosts::{
     Candidate, CheckOptions, CheckedHost, Destination, Host, HostError, HostFacts, SSH_LABEL, check_hosts, choose_address,
@@ -34,7 +34,8 @@ pub(super) struct HostPlan {
 pub(super) struct ContextPlan {
     pub(super) name: String,
     pub(super) destination: Destination,
-    pub(super) exists: bool,
+    /// `None` for a new context.
+    pub(super) state: Option<ContextState>,
 }
 
 /// The error lists the problems of all hosts.
@@ -64,7 +65,7 @@ pub(super) async fn build_plan(destinations: &[Destination], args: &AddArgs, cli
     // The context may belong to a host that has a problem.
     if errors.is_empty() && (!has_context || args.context_name.is_some()) {
         let name = args.context_name.as_deref().unwrap_or(CONTEXT_NAME_DEFAULT);
-        context = record_error(plan_context(name, &candidates, target.as_ref(), cli), &mut errors);
+        context = record_error(plan_context(name, &candidates, target.as_ref(), args, cli), &mut errors);
     }
     let checked = record_error(check_hosts(candidates, &options).await, &mut errors);
     CliError::join(errors)?;
@@ -128,16 +129,23 @@ fn find_node<'a>(facts: &HostFacts, target: Option<&'a TargetSwarm>) -> Result<O
 }
 
 /// An existing context must already point at this swarm.
-fn plan_context(name: &str, candidates: &[Candidate], target: Option<&TargetSwarm>, cli: &Cli) -> CliResult<ContextPlan> {
+fn plan_context(name: &str, candidates: &[Candidate], target: Option<&TargetSwarm>, args: &AddArgs, cli: &Cli) -> CliResult<ContextPlan> {
     let managers = candidates.iter().filter(|candidate| candidate.role == Role::Manager);
     let mut listed = managers.filter_map(|candidate| candidate.host.destination().cloned());
     let Some(stored) = read_context(name, cli)? else {
         let destination = listed.next().ok_or("a context needs a manager among the hosts")?;
-        return Ok(ContextPlan { name: name.into(), destination, exists: false });
+        return Ok(ContextPlan { name: name.into(), destination, state: None });
     };
     let known = target.iter().flat_map(|target| &target.nodes).filter_map(|node| node.spec.labels.get(SSH_LABEL)?.parse().ok());
     match listed.chain(known).find(|destination| stored.destination.as_ref() == Some(destination)) {
-        Some(destination) => Ok(ContextPlan { name: name.into(), destination, exists: true }),
+        // The other managers outlive a host that was reinstalled.
+        Some(destination) if target.is_none() && stored.state == ContextState::Established && args.new != Some(true) => {
+            Err(CliError::new(format!(
+                "{destination} is no longer in the swarm of the context {name:?}; also name a manager of that swarm, or create another \
+                 swarm with --new"
+            )))
+        }
+        Some(destination) => Ok(ContextPlan { name: name.into(), destination, state: Some(stored.state) }),
         None => Err(CliError::new(format!(
             "the context {name:?} exists; join its swarm with `swarm --context {name} host add`, name a new context with \
              --context-name, or run `docker context rm {name}`"
@@ -167,7 +175,7 @@ impl Plan {
         };
         let rows: String = self.hosts.iter().enumerate().map(|(index, host)| host.render(index == 0 && self.target.is_none())).collect();
         let mut text = format!("{title}\n{}", align_tabs(&format!("HOST\tHOSTNAME\tADDRESS\tROLE\tCHANGES\n{rows}")));
-        if let Some(ContextPlan { name, destination, exists: false }) = &self.context {
+        if let Some(ContextPlan { name, destination, state: None }) = &self.context {
             text.push_str(&format!("The new context {name:?} uses {destination}.\n"));
         }
         text

@@ -2,7 +2,10 @@
 
 use crate::cli::{Api, Cli};
 use crate::error::{CliError, CliResult};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 use swarm_client::{DEFAULT_SOCKET, Endpoint};
 use swarm_hosts::{Host, HostFacts};
@@ -10,6 +13,8 @@ use swarm_types::{JoinTokens, Node, Reachability, Swarm};
 
 /// Covers a login and an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
+/// The agent writes this file when it starts a manager. Every user can see it.
+const MANAGER_ARGUMENTS: &str = "/run/swarm/swarm-manager.service.args";
 
 pub(super) struct TargetSwarm {
     /// Reaches a manager.
@@ -26,7 +31,7 @@ impl TargetSwarm {
     /// otherwise form a second swarm.
     pub(super) async fn of_current_context(cli: &Cli, hosts: &[(Host, HostFacts)]) -> CliResult<Option<Self>> {
         let endpoint = cli.api.client().endpoint().to_string();
-        if endpoint == Endpoint::local().to_string() && !std::path::Path::new(DEFAULT_SOCKET).exists() {
+        if endpoint == Endpoint::local().to_string() && !has_usable_agent()? {
             return Ok(None);
         }
         let source = if cli.context == "default" { endpoint.clone() } else { format!("the context {:?}", cli.context) };
@@ -64,6 +69,17 @@ impl TargetSwarm {
             .filter(|manager| manager.reachability == Reachability::Reachable)
             .filter_map(|manager| manager.addr.parse().ok())
             .collect()
+    }
+}
+
+/// The package starts an idle agent on the operator's machine too, whose socket most users may not open.
+fn has_usable_agent() -> CliResult<bool> {
+    match access(DEFAULT_SOCKET, Access::WRITE_OK) {
+        Err(Errno::ACCESS) if Path::new(MANAGER_ARGUMENTS).exists() => {
+            Err("this machine is a manager; add hosts to its swarm as root or in the group docker, or ignore it with --new".into())
+        }
+        Err(Errno::ACCESS | Errno::NOENT) => Ok(false),
+        _ => Ok(true),
     }
 }
 
