@@ -33,6 +33,7 @@ mod system;
 mod times;
 mod user;
 mod volume;
+mod wait;
 mod wording;
 
 use error::CliError;

@@ -1,11 +1,11 @@
 //! Copies the networks, secrets and configs into our cluster. A second run creates only what is missing.
 
 use super::hosts::{SwarmHost, SwarmHosts, read};
-use super::retry::require;
 use super::{cluster, secrets};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::service::credentials;
+use crate::wait::require;
 use ipnet::IpNet;
 use serde::Serialize;
 use serde_json::Value;

@@ -2,9 +2,9 @@
 
 use super::helpers::ensure_image;
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use super::retry::require;
 use crate::error::CliResult;
 use crate::query::{Filters, escape};
+use crate::wait::require;
 use serde_json::json;
 use swarm_adopt::{DockerTask, EngineContainer, HELPER_LABEL, IdMap, ServicePlan, SlotVolume};
 

@@ -2,8 +2,8 @@
 
 use super::containers::{ensure_deleted, list_containers};
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use super::retry::retry;
 use crate::error::CliResult;
+use crate::wait::retry;
 use serde_json::Value;
 use swarm_adopt::HELPER_LABEL;
 

@@ -14,7 +14,6 @@ mod hosts;
 mod inventory;
 mod journal;
 mod report;
-mod retry;
 mod secrets;
 mod standalone;
 mod transfer;

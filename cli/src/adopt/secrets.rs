@@ -5,10 +5,10 @@
 
 use super::helpers::{SECRET_READER, ensure_image, program_directories, remove_secret_reader};
 use super::hosts::{SwarmHost, SwarmHosts, read};
-use super::retry::{require, retry};
 use crate::error::{CliError, CliResult};
 use crate::query::Filters;
 use crate::service::logs::stream::FrameDecoder;
+use crate::wait::{require, retry};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use std::path::Path;

@@ -3,8 +3,8 @@
 use super::addresses::NodeAddresses;
 use super::members::{describe_foreign_member, read_members};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::require;
 use crate::error::{CliError, CliResult};
+use crate::wait::require;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use swarm_hosts::{Candidate, CheckOptions, CheckedHost, check_hosts};

@@ -2,8 +2,8 @@
 
 use super::members::{ensure_worker, read_members};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::{require, retry};
 use crate::error::CliResult;
+use crate::wait::{require, retry};
 use serde_json::Value;
 use swarm_types::{LocalNodeState, NodeState, Role};
 

@@ -1,8 +1,8 @@
 //! Identifies our cluster and its nodes, and changes the role of a node.
 
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::{require, retry};
 use crate::error::CliResult;
+use crate::wait::{require, retry};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_client::Client;

@@ -3,9 +3,9 @@
 use crate::adopt::cluster::{NodeAddresses, node_ids, read_unlock_key};
 use crate::adopt::containers::{ListedContainer, list_containers};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::require;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
+use crate::wait::require;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,10 +5,10 @@ use crate::adopt::cluster::ensure_worker;
 use crate::adopt::containers::ensure_deleted;
 use crate::adopt::helpers;
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::{require, retry};
 use crate::adopt::standalone::ensure_placeholder_networks;
 use crate::error::CliResult;
 use crate::output::print_line;
+use crate::wait::{require, retry};
 use swarm_types::{LocalNodeState, Node};
 
 pub(super) async fn leave_docker(hosts: &SwarmHosts, record: &FinishRecord) -> CliResult {

@@ -1,8 +1,8 @@
 //! Removes what Docker's swarm leaves in the kernel of a host. Each object must have a mark or a name that only dockerd gives.
 
 use crate::adopt::hosts::SwarmHost;
-use crate::adopt::retry::retry;
 use crate::error::CliResult;
+use crate::wait::retry;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use swarm_hosts::quote;

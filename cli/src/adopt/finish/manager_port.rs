@@ -5,9 +5,9 @@
 use super::check::check_nodes;
 use crate::adopt::cluster::{NodeAddresses, read_unlock_key};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::adopt::retry::{require, retry};
 use crate::error::CliResult;
 use crate::output::print_line;
+use crate::wait::{require, retry};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{JoinRequest, LocalNodeState, Node, NodeId};

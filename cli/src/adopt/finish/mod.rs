@@ -11,9 +11,9 @@ pub(super) use check::{FinishRecord, check, confirm};
 
 use super::cluster::node_ids;
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use super::retry::retry;
 use crate::doctor::format_line;
 use crate::error::{CliError, CliResult};
+use crate::wait::retry;
 use serde_json::Value;
 use swarm_types::{Finding, Severity};
 

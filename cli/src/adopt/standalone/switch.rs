@@ -3,8 +3,8 @@
 use super::helpers::release_address;
 use super::record::{ContainerRecord, Direction, Endpoint, endpoints_of, inspect};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each};
-use crate::adopt::retry::retry;
 use crate::error::{CliError, CliResult};
+use crate::wait::retry;
 use serde_json::{Value, json};
 use swarm_hosts::for_each_host;
 

@@ -1,8 +1,8 @@
 //! Waits until the services of a group run in the target swarm.
 
 use super::orchestrator::{Orchestrator, is_desired, is_running};
-use super::poll::{REQUEST_TIMEOUT, poll};
 use crate::error::{CliError, CliResult};
+use crate::wait::{REQUEST_TIMEOUT, poll};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -7,7 +7,6 @@ mod logs;
 mod mover;
 mod orchestrator;
 mod placement;
-mod poll;
 mod ports;
 mod prepare;
 mod signals;

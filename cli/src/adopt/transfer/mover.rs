@@ -1,13 +1,13 @@
 //! Performs the steps of a move, and the move back if one fails.
 
 use super::orchestrator::Orchestrator;
-use super::poll::complete_all;
 use super::signals::{SignalGuard, announce};
 use super::{health, placement, ports, verify::verify_service};
 use crate::adopt::hosts::SwarmHosts;
 use crate::adopt::journal::{GroupState, Journal};
 use crate::adopt::standalone::{self, Direction};
 use crate::error::{CliError, CliResult};
+use crate::wait::complete_all;
 use futures_util::future::try_join_all;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side, Step, parking, plan_steps};

@@ -2,11 +2,11 @@
 //!
 //! The requests carry no API version, so a spec keeps each field that its daemon knows. An update without a login keeps the stored one.
 
-use super::poll::{REQUEST_TIMEOUT, complete_all, poll, within};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts};
 use crate::cli::decode;
 use crate::error::{CliError, CliResult};
 use crate::query::{Filters, escape};
+use crate::wait::{REQUEST_TIMEOUT, complete_all, poll, within};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;

@@ -1,11 +1,11 @@
 //! Controls where a swarm assigns tasks, by pausing its nodes. Docker does not know where a volume is, and no constraint names a slot.
 
 use super::orchestrator::{Orchestrator, StoredObject};
-use super::poll::{REQUEST_TIMEOUT, complete_all, poll};
 use super::signals::announce;
 use crate::adopt::{cluster, hosts::SwarmHosts, journal::Journal};
 use crate::error::CliResult;
 use crate::output::warn;
+use crate::wait::{REQUEST_TIMEOUT, complete_all, poll};
 use futures_util::future::try_join_all;
 use std::collections::BTreeSet;
 use swarm_adopt::transfer::{ServiceRecord, Side, parking};

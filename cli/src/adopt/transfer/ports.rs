@@ -3,8 +3,8 @@
 //! With [`PortHandover::Override`], a port follows our tasks and falls back to Docker. An exclusive service therefore always has it.
 
 use super::orchestrator::Orchestrator;
-use super::poll::{REQUEST_TIMEOUT, poll};
 use crate::error::CliResult;
+use crate::wait::{REQUEST_TIMEOUT, poll};
 use serde_json::Value;
 use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side};
 use swarm_types::{NodeDiagnosis, PortHandover};

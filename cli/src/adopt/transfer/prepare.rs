@@ -2,7 +2,6 @@
 
 use super::mover::Mover;
 use super::orchestrator::Orchestrator;
-use super::poll::{REQUEST_TIMEOUT, within};
 use super::ports::prepare_ports;
 use super::signals::announce;
 use crate::adopt::hosts::SwarmHost;
@@ -12,6 +11,7 @@ use crate::adopt::{copy, data};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
+use crate::wait::{REQUEST_TIMEOUT, within};
 use futures_util::{StreamExt as _, future::join_all};
 use serde_json::json;
 use swarm_adopt::transfer::{Side, parking, record_services};

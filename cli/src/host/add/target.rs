@@ -2,6 +2,7 @@
 
 use crate::cli::{Api, Cli};
 use crate::error::{CliError, CliResult};
+use crate::wait::within;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use std::net::SocketAddr;
@@ -47,11 +48,11 @@ impl TargetSwarm {
             if is_ours { Self::read(api, &source).await.map(Some) } else { Ok(None) }
         };
         let advice = "Select a manager with --context, or ignore the current context with --new.";
-        with_timeout(read).await.map_err(|error| format!("could not read the swarm of {source}: {error}\n{advice}").into())
+        within(READ_TIMEOUT, read).await.map_err(|error| format!("could not read the swarm of {source}: {error}\n{advice}").into())
     }
 
     pub(super) async fn of_manager(host: &Host) -> CliResult<Self> {
-        with_timeout(Self::read(Api::new(host.agent().clone()), host.name())).await.map_err(|error| error.context(host.name()))
+        within(READ_TIMEOUT, Self::read(Api::new(host.agent().clone()), host.name())).await.map_err(|error| error.context(host.name()))
     }
 
     async fn read(api: Api, source: &str) -> CliResult<Self> {
@@ -81,8 +82,4 @@ fn has_usable_agent() -> CliResult<bool> {
         Err(Errno::ACCESS | Errno::NOENT) => Ok(false),
         _ => Ok(true),
     }
-}
-
-async fn with_timeout<T>(read: impl Future<Output = CliResult<T>>) -> CliResult<T> {
-    tokio::time::timeout(READ_TIMEOUT, read).await.map_err(|_| CliError::new("the daemon does not respond"))?
 }

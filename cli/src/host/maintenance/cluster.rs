@@ -1,10 +1,10 @@
 //! Reads and changes the nodes through a manager.
 
-use super::wait::{require, wait_for};
 use crate::cli::{Api, Cli};
 use crate::error::{CliError, CliResult};
 use crate::node::update::{read_node, write_node};
 use crate::output::print_line;
+use crate::wait::{require, wait_for};
 use serde_json::{Value, json};
 use std::time::Duration;
 use swarm_hosts::Host;

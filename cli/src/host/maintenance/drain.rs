@@ -1,11 +1,11 @@
 //! Checks what a drain does to tasks and their data, drains, and waits until the tasks run again.
 
 use super::cluster::{print_step, update_node};
-use super::wait::{require, wait_for, within};
 use crate::cli::{Api, Cli};
 use crate::error::CliResult;
 use crate::node::drain::{move_volumes, read_volume_uses, wait_until_empty};
 use crate::query::Filters;
+use crate::wait::{require, wait_for, within};
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Logs in to the host of a node, and verifies that it is that node. A name in DNS or in the ssh configuration may lead elsewhere by now.
 
-use super::wait::{require, within};
 use crate::cli::Api;
 use crate::error::{CliError, CliResult};
+use crate::wait::{require, within};
 use serde_json::Value;
 use std::time::Duration;
 use swarm_client::{Client, DEFAULT_SOCKET, Endpoint};

@@ -9,7 +9,6 @@ mod programs;
 mod reboot;
 mod rm;
 mod upgrade;
-mod wait;
 
 use crate::cli::Cli;
 use crate::command_line::Invocation;

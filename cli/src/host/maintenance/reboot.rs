@@ -7,11 +7,11 @@ use super::drain::{check_drain, drain, prepare_drain, read_former_replicas, wait
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{log_in, log_in_all};
 use super::programs::{BOOT_ID_FILE, Programs};
-use super::wait::{require, wait_for};
 use crate::cli::Cli;
 use crate::command_line::values;
 use crate::error::{CliError, CliResult};
 use crate::output::print_line;
+use crate::wait::{require, wait_for};
 use std::time::Duration;
 use swarm_hosts::maintenance::{
     DrainPolicy, Member, REBOOT_LABEL, RebootRecord, RoleOrder, check_restart, check_restarts, select_members, sort_members,

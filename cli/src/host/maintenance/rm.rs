@@ -4,12 +4,12 @@ use super::cluster::{ELECTION_TIMEOUT, collect_checks, explain_stop, print_step,
 use super::drain::{ENGINE_TIMEOUT, check_drain, drain, is_generated_name, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{connect_all, is_member, log_in, read_info};
-use super::wait::{require, wait_for, within};
 use crate::cli::{Api, Cli};
 use crate::command_line::{Invocation, values};
 use crate::error::CliResult;
 use crate::host::context::repoint_context;
 use crate::output::{print_line, warn};
+use crate::wait::{require, wait_for, within};
 use serde_json::Value;
 use swarm_hosts::maintenance::{DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members};
 use swarm_hosts::{Host, for_each_host};

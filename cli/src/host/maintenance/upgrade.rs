@@ -4,11 +4,11 @@ use super::cluster::{collect_checks, ensure_healthy, explain_stop, print_step, r
 use super::flags::RunFlags;
 use super::login::log_in_all;
 use super::programs::{Programs, UnitState};
-use super::wait::{require, wait_for};
 use crate::cli::Cli;
 use crate::command_line::values;
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
+use crate::wait::{require, wait_for};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
