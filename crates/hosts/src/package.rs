@@ -70,6 +70,9 @@ impl Package {
 
 fn check_format(format: PackageFormat, facts: &HostFacts) -> Result<(), String> {
     match (format, facts.installation) {
+        (PackageFormat::Deb | PackageFormat::Rpm, Some(PackageFormat::Archive)) => {
+            Err("Swarm was installed without a package manager; omit --package to copy this machine's programs, or name a .tar.gz".into())
+        }
         (_, Some(installed)) if installed != format => {
             Err(format!("Swarm was installed from a {} file; name such a file with --package", installed.extension()))
         }

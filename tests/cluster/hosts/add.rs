@@ -37,6 +37,19 @@ until [ -s installing ]; do kill -0 $!; sleep 0.1; done
 kill -9 $!
 "#;
 
+/// The later sessions of ssh send Ctrl-C to the client's process group. The client ignores it, as `adopt` does during a switch.
+const ANSWER_PROMPT: &str = r#"
+mkdir prompt; cd prompt; mkfifo keys
+cat >ssh <<'END'
+#!/bin/sh
+[ "$1" != -oControlMaster=no ] || kill -INT "-$CLIENT"
+exec env --default-signal=INT /usr/bin/ssh -oUserKnownHostsFile=/dev/null -oStrictHostKeyChecking=ask "$@"
+END
+chmod +x ssh
+exec 3<>keys; echo yes >&3
+PATH=$PWD:$PATH SHELL=/bin/sh script -qec 'trap "" INT; export CLIENT=$$; exec swarm host add --dry-run stranger' /dev/null <&3
+"#;
+
 pub(super) fn all_problems_are_reported(cluster: &Cluster) -> Result<()> {
     const RULES: &str = "iptables -A INPUT -p tcp --dport 2377 -j REJECT && iptables -A INPUT -p udp --dport 4789 -j REJECT";
     cluster.host(2).sh(RULES)?.ok()?;
@@ -114,4 +127,10 @@ pub(super) fn interrupted_installation_continues(cluster: &Cluster) -> Result<()
     ensure!(output.contains("root@h4: ready as a worker") && !output.contains("install Swarm"), "{output}");
     cluster.wait_ready(3, 1)?;
     expect_no_processes(cluster)
+}
+
+pub(super) fn prompted_login_survives_an_interrupt(cluster: &Cluster) -> Result<()> {
+    let output = on_laptop(cluster, ANSWER_PROMPT)?.ok()?;
+    ensure!(output.contains("Are you sure") && output.contains("Plan for a new swarm"), "{output}");
+    Ok(())
 }

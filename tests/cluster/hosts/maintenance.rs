@@ -54,5 +54,7 @@ pub(super) fn removal_keeps_the_quorum_and_the_context(cluster: &Cluster) -> Res
     host(cluster, "rm ops@h2")?.fails_with("the quorum needs 2 of the other managers")?;
     host(cluster, "rm ops@h3")?.fails_with("--force removes the node without its host")?;
     host(cluster, "rm --force ops@h1 ops@h3")?.ok()?;
-    expect_stdout(host(cluster, "ls --format '{{.SSH}} {{.Role}}'")?, "ops@h2 Manager")
+    expect_stdout(host(cluster, "ls --format '{{.SSH}} {{.Role}}'")?, "ops@h2 Manager")?;
+    cluster.swarm(2, &["leave", "--force"])?.ok()?;
+    host(cluster, "add ops@h2")?.fails_with("ops@h2 is no longer in the swarm of the context")
 }

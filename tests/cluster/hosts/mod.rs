@@ -11,6 +11,7 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const CHECKS: &[Check<Cluster>] = &[
     ("add reports the problems of all hosts and changes none", add::all_problems_are_reported),
+    ("a login that has prompted survives Ctrl-C", add::prompted_login_survives_an_interrupt),
     ("add creates three managers and a context", add::three_hosts_form_a_swarm),
     ("a second add changes nothing", add::second_run_changes_nothing),
     ("add refuses another swarm and a foreign context", add::other_swarms_are_refused),

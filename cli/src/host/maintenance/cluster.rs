@@ -8,7 +8,7 @@ use crate::wait::{require, wait_for};
 use serde_json::{Value, json};
 use std::time::Duration;
 use swarm_hosts::Host;
-use swarm_hosts::maintenance::{Member, MemberError};
+use swarm_hosts::maintenance::{Member, MemberError, check_other_reboots};
 use swarm_types::{LocalNodeState, Node, NodeId, Role, Swarm};
 
 /// Outlasts an election. A request that fails for longer has another cause.
@@ -23,8 +23,13 @@ pub(super) async fn read_member(id: NodeId, cli: &Cli) -> CliResult<Member> {
 }
 
 /// The previous step may have caused an election, and a new leader needs a moment to reach all managers.
-pub(super) async fn wait_for_quorum(check: impl Fn(&[Member]) -> Result<(), MemberError>, cli: &Cli) -> CliResult {
-    wait_for("the other managers", ELECTION_TIMEOUT, async || Ok(check(&read_members(cli).await?)?)).await
+pub(super) async fn wait_for_quorum(id: NodeId, check: impl Fn(&[Member], NodeId) -> Result<(), MemberError>, cli: &Cli) -> CliResult {
+    wait_for("the other managers", ELECTION_TIMEOUT, async || {
+        let members = read_members(cli).await?;
+        check_other_reboots(&members, id)?;
+        Ok(check(&members, id)?)
+    })
+    .await
 }
 
 /// Sets fields and labels of a node in one write. A label without a value is removed.

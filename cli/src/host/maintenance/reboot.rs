@@ -54,7 +54,12 @@ pub(super) async fn run(args: &RebootArgs, cli: &Cli) -> CliResult {
     let is_done = |member: &Member| is_resumed && RebootRecord::of(member) == Some(RebootRecord::Done);
     let (done, mut pending): (Vec<_>, Vec<_>) = selected.iter().cloned().partition(is_done);
     sort_members(&mut pending, RoleOrder::WorkersFirst);
-    pending.sort_by_key(|member| !RebootRecord::is_started(member));
+    // Unfinished reboots come first, in the order that `check_other_reboots` allows.
+    pending.sort_by_key(|member| {
+        let rank =
+            RebootRecord::is_started(member).then(|| (member.supports_quorum(), member.availability != Availability::Drain, member.id));
+        (rank.is_none(), rank)
+    });
     check_restarts(&members, &pending)?;
     let hosts = log_in_all(&pending).await;
     let checks = for_each_host(pending.iter().zip(&hosts), |(member, host)| check_host(member, host, &members, args, cli)).await;
@@ -112,7 +117,7 @@ async fn check_host(member: &Member, host: &CliResult<Host>, members: &[Member],
 
 async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     let timeout = args.run.timeout();
-    wait_for_quorum(|members| check_restart(members, id), cli).await?;
+    wait_for_quorum(id, check_restart, cli).await?;
     let member = &read_member(id, cli).await?;
     let policy = args.policy(member);
     let unlock_request = read_unlock_request(member, cli).await?;
@@ -121,8 +126,9 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     if !matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != current_boot) {
         replicas = prepare_drain(member, Some(&host), policy, cli).await?;
         let record = RebootRecord::Started { availability: final_availability(member), boot_id: current_boot.clone() };
+        wait_for_quorum(id, check_restart, cli).await?;
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], timeout, cli).await?;
-        wait_for_quorum(|members| check_restart(members, id), cli).await?;
+        wait_for_quorum(id, check_restart, cli).await?;
         let requested = host.run(REBOOT_SCRIPT).await;
         // The interrupted run may have requested the reboot, which then closes this connection.
         match requested {

@@ -125,7 +125,7 @@ async fn find_successor(members: &[Member], removed: &[NodeId], cli: &Cli) -> Cl
 
 async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) -> CliResult {
     let timeout = args.run.timeout();
-    wait_for_quorum(|members| check_removal(members, &[id]), cli).await?;
+    wait_for_quorum(id, |members, id| check_removal(members, &[id]), cli).await?;
     let member = &read_member(id, cli).await?;
     let replicas = prepare_drain(member, host, args.policy(), cli).await?;
     drain(member, &[], timeout, cli).await?;

@@ -37,10 +37,10 @@ struct Upgrade {
 }
 
 pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
-    let package = Package::locate(args.package.as_deref())?;
     let members = read_members(cli).await?;
     let mut selected = select_members(&members, &args.hosts)?;
     print_line("Checking the hosts and uploading the package.")?;
+    let package = Package::locate(args.package.as_deref())?;
     let hosts = collect_checks(&selected, log_in_all(&selected).await)?;
     let checks = for_each_host(selected.iter().zip(hosts), |(member, host)| check_host(member, host, &package)).await;
     let upgrades = BTreeMap::from_iter(selected.iter().map(|member| member.id).zip(collect_checks(&selected, checks)?));
@@ -108,7 +108,7 @@ fn describe(Upgrade { package, previous_version, is_finished, .. }: &Upgrade) ->
 }
 
 async fn upgrade_host(member: &Member, Upgrade { host, package, .. }: &Upgrade, timeout: Duration, cli: &Cli) -> CliResult {
-    wait_for_quorum(|members| check_restart(members, member.id), cli).await?;
+    wait_for_quorum(member.id, check_restart, cli).await?;
     let unlock_request = read_unlock_request(member, cli).await?;
     print_step(member, "installing")?;
     package.install().await?;
@@ -120,7 +120,7 @@ async fn upgrade_host(member: &Member, Upgrade { host, package, .. }: &Upgrade, 
     // The agent restarts its manager, except under autolock.
     if unlock_request.is_some() && programs.manager == UnitState::RunsReplacedProgram {
         wait_for("the agent", timeout, async || ensure_healthy(member, host, unlock_request.as_ref(), cli).await).await?;
-        wait_for_quorum(|members| check_restart(members, member.id), cli).await?;
+        wait_for_quorum(member.id, check_restart, cli).await?;
         print_step(member, "restarting and unlocking the manager")?;
         host.run("systemctl restart swarm-manager.service").await?;
     }

@@ -67,6 +67,8 @@ pub enum MemberError {
     Quorum { reachable: usize, needed: usize },
     #[error("the last manager cannot be removed; promote another node, or end the swarm with `swarm leave --force` on that host")]
     LastManager,
+    #[error("the reboot of manager {0} is unfinished; wait for it, or continue it with `swarm host reboot {0}`")]
+    Rebooting(String),
 }
 
 /// Finds nodes by id, host name or SSH destination. No name selects all nodes.
@@ -132,11 +134,11 @@ fn require_reachable(managers: &[&Member], needed: usize) -> Result<(), MemberEr
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// `L` is the leader, `M` a manager, `D` a manager with a pending demotion, and `W` a worker. A node in lower case is down.
-    fn members(letters: &str) -> Vec<Member> {
+    pub(crate) fn members(letters: &str) -> Vec<Member> {
         let member = |(index, letter): (usize, char)| Member {
             id: NodeId::parse(&index.to_string().repeat(25)).unwrap(),
             name: format!("h{index}"),

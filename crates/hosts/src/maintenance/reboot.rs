@@ -1,8 +1,8 @@
 //! Records the progress of a reboot in a node label, so that any client can continue it.
 
-use super::members::Member;
+use super::members::{Member, MemberError};
 use std::fmt;
-use swarm_types::Availability;
+use swarm_types::{Availability, NodeId};
 
 pub const REBOOT_LABEL: &str = "swarm.reboot";
 
@@ -36,5 +36,32 @@ impl fmt::Display for RebootRecord {
             Self::Started { availability, boot_id } => write!(f, "{availability},{boot_id}"),
             Self::Done => f.write_str("done"),
         }
+    }
+}
+
+/// Checks that no other command is about to take a second manager down. Of two unfinished reboots, the lower id continues first.
+pub fn check_other_reboots(members: &[Member], id: NodeId) -> Result<(), MemberError> {
+    let managers = || members.iter().filter(|member| member.supports_quorum());
+    let rebooting = managers().filter(|member| RebootRecord::is_started(member) && member.availability == Availability::Drain);
+    match rebooting.min_by_key(|member| member.id) {
+        Some(other) if other.id != id && managers().any(|member| member.id == id) => Err(MemberError::Rebooting(other.name.clone())),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::members::tests::members;
+    use super::*;
+
+    #[test]
+    fn only_one_reachable_manager_continues_beside_unfinished_reboots() {
+        let mut members = members("LWmMM");
+        for member in &mut members[1..] {
+            member.labels.insert(REBOOT_LABEL.into(), "active,1".into());
+            member.availability = Availability::Drain;
+        }
+        let may_continue = Vec::from_iter(members.iter().map(|member| check_other_reboots(&members, member.id).is_ok()));
+        assert_eq!(may_continue, [false, true, true, true, false]);
     }
 }
