@@ -47,13 +47,18 @@ pub(crate) async fn run(args: &DoctorArgs, invocation: &Invocation, cli: &Cli) -
 pub(crate) async fn check_cluster(api: &Api) -> CliResult {
     let mut findings = fetch_findings(api, "cluster").await;
     for _ in 0..RECHECKS_MAX {
-        if findings.as_ref().is_ok_and(|findings| findings.iter().flatten().all(|finding| finding.severity != Severity::Error)) {
+        if findings.as_ref().is_ok_and(|findings| findings.iter().flatten().all(is_settled)) {
             break;
         }
         tokio::time::sleep(RECHECK_INTERVAL).await;
         findings = fetch_findings(api, "cluster").await;
     }
     report(findings?, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+}
+
+/// A node is ready a moment before it serves the published ports.
+fn is_settled(finding: &Finding) -> bool {
+    finding.severity == Severity::Ok || (finding.severity == Severity::Warning && finding.check != "published-port")
 }
 
 fn report(findings: Option<Vec<Finding>>, shows_all: bool, is_json: bool) -> CliResult {
