@@ -1,7 +1,7 @@
 //! Finds the swarm that the hosts join.
 
 use crate::cli::{Api, Cli};
-use crate::error::{CliError, CliResult};
+use crate::error::CliResult;
 use crate::wait::within;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
