@@ -39,15 +39,18 @@ kill -9 $!
 
 /// The later sessions of ssh send Ctrl-C to the client's process group. The client ignores it, as `adopt` does during a switch.
 const ANSWER_PROMPT: &str = r#"
-mkdir prompt; cd prompt; mkfifo keys
+mkdir prompt; cd prompt
 cat >ssh <<'END'
 #!/bin/sh
 [ "$1" != -oControlMaster=no ] || kill -INT "-$CLIENT"
 exec env --default-signal=INT /usr/bin/ssh -oUserKnownHostsFile=/dev/null -oStrictHostKeyChecking=ask "$@"
 END
 chmod +x ssh
-exec 3<>keys; echo yes >&3
-PATH=$PWD:$PATH SHELL=/bin/sh script -qec 'trap "" INT; export CLIENT=$$; exec swarm host add --dry-run stranger' /dev/null <&3
+# ssh discards what was typed before its prompt.
+{ until [ -e ended ] || grep -qs 'Are you sure' screen; do sleep 0.1; done; echo yes; } | {
+trap 'touch ended' EXIT
+PATH=$PWD:$PATH SHELL=/bin/sh script -qefc 'trap "" INT; export CLIENT=$$; exec swarm host add --dry-run stranger' screen
+}
 "#;
 
 pub(super) fn all_problems_are_reported(cluster: &Cluster) -> Result<()> {
