@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 const BOOTSTRAP: &str = r#"IFS= read -r script && eval "$(printf %b "$script")""#;
 const PRELUDE: &str = "set -eu; umask 022; cd /; export LC_ALL=C PATH=\"$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin\"";
 /// Runs its arguments and then removes the directory `$0`, also after Ctrl-C. No shell could continue it after Ctrl-Z.
-const RUN_AND_REMOVE: &str = r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
+const RUN_AND_REMOVE: &str = r#"trap '' TSTP; trap 'exit 130' INT; trap : HUP PIPE TERM; trap 'rm -rf "$0"' EXIT; "$@""#;
 const INTERRUPTED: &str = "the login was interrupted";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Includes the time that the operator needs for a prompt.
