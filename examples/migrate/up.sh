@@ -80,6 +80,8 @@ docker service create --detach --no-resolve-image --name seed --mode replicated-
 	--log-driver syslog --log-opt syslog-address=tcp://h1:5140 --log-opt tag=seed swarm-test/busybox:latest echo seeded once
 wait_for in_task ledger_db psql -c 'create table entries (id uuid primary key)'
 wait_for has_converged
+# Docker's routing mesh needs forwarding. Its namespace inherits the setting from the machine, not from the test host.
+[ ! -e /proc/net/ip_vs ] || nsenter --net=/run/docker/netns/ingress_sbox sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
 on h3 run --detach --name legacy --hostname legacy --network shop_default --network-alias reports swarm-test/web:1
 for event in served committed seeded; do wait_for grep -q ": $event " traffic; done
 cat replicas
