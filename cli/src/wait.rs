@@ -60,7 +60,9 @@ pub(crate) async fn within<T, E: Into<CliError>>(limit: Duration, work: impl Fut
 
 /// A failure cancels no other request, which could otherwise take effect after the caller has moved on.
 pub(crate) async fn complete_all(work: impl Iterator<Item = impl Future<Output = CliResult>>) -> CliResult {
-    CliError::join(join_all(work).await.into_iter().filter_map(Result::err).collect())
+    let mut errors = Vec::from_iter(join_all(work).await.into_iter().filter_map(Result::err));
+    errors.dedup_by_key(|error| error.to_string());
+    CliError::join(errors)
 }
 
 pub(crate) fn require(condition: bool, problem: impl Into<String>) -> CliResult {
