@@ -3,6 +3,7 @@
 //! Each object type implements the steps in its own file, and omits those that it does not need. The order of the checks is Docker's, so
 //! a request with several mistakes gets the same error. A removal has no spec and calls [`commit`] directly.
 
+pub(super) mod adopted_mounts;
 mod api_port;
 mod autoscale;
 pub(super) mod host_access;

@@ -5,6 +5,7 @@ use crate::api::{
     Context,
     admission::{
         admit,
+        adopted_mounts::reverted_mount_warnings,
         proxy::route_warnings,
         service::{CreateService, UpdateService, check_version, mode_name},
     },
@@ -129,6 +130,7 @@ fn warnings(context: &Context, request: &ApiRequest, id: ServiceId, of_admission
     let state = context.store.state();
     warnings.extend(networks::address_shortage_warnings(&state, id));
     warnings.extend(state.service(id).iter().flat_map(|service| ineffective::service_warnings(&state, &service.current.spec)));
+    warnings.extend(state.service(id).iter().flat_map(|service| reverted_mount_warnings(service)));
     warnings.extend(state.service(id).and_then(|service| count_warning(&state, service, request)));
     // The client may have lost its rights since the write.
     if let Ok(view) = request.authorize(state) {

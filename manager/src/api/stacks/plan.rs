@@ -3,7 +3,7 @@
 use super::staging::{ServiceStep, Staging};
 use crate::api::{
     ApiError, Context,
-    admission::{proxy::stack_route_warnings, service_spec},
+    admission::{adopted_mounts::reverted_mount_warnings, proxy::stack_route_warnings, service_spec},
     commit::require_cluster,
     handlers::networks::address_shortage_warnings,
     ineffective,
@@ -175,6 +175,9 @@ impl DryRun<'_> {
         removals.sort_by(|one, other| one.name.cmp(&other.name));
         changes.extend(removals);
         let written: Vec<_> = staged.iter().filter(|(_, is_written)| *is_written).map(|(id, _)| *id).collect();
+        for service in services.iter().filter(|service| written.contains(&service.id)) {
+            own_warnings.extend(reverted_mount_warnings(service).into_iter().map(|warning| (service.id, warning)));
+        }
         for failure in preview_placement(state, &written) {
             own_warnings.push((failure.service, format!("{} would not fit: {}", count_tasks(failure.tasks as u64), failure.reason)));
         }
