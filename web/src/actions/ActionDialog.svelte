@@ -104,7 +104,9 @@
         {#if preview?.refusal}<p class="notice bad" role="alert"><Prose text={preview.refusal} /></p>{/if}
         {#if preview?.changes}<Changes changes={preview.changes} />{/if}
         {#if preview?.objects}<ObjectChanges objects={preview.objects} />{/if}
-        <p class="muted" aria-live="polite">{#if preview}<Prose text={preview.effect} />{:else}{hint}{/if}</p>
+        <p class="muted" aria-live="polite">
+          {#if preview}<Prose text={preview.effect} />{:else}{hint}{/if}
+        </p>
         {#each preview?.warning?.split("\n").filter(Boolean) ?? [] as text}<p class="notice warn"><Prose {text} /></p>{/each}
       </section>
       {#if preview}
