@@ -1,6 +1,6 @@
 //! `adopt finish`: ends Docker's swarm, and gives its ports to our cluster.
 //!
-//! [`check`] records all that the later steps need from Docker's swarm. Each step of [`run`] observes the hosts first, so it can repeat.
+//! [`check()`] records all that the later steps need from Docker's swarm. Each step of [`run`] observes the hosts first, so it can repeat.
 
 mod check;
 mod leave;
