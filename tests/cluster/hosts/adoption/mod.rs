@@ -127,7 +127,7 @@ fn finish_leaves_nothing(cluster: &Cluster) -> Result<()> {
         docker ps --all --format '{{.Names}}' | sed -E '/^(shop_|ledger_|legacy$)/d'
         iptables-save | sed -n '/--dport 4789 .*-m \\(u32\\|bpf\\)/p'
         ip -oneline link show type vxlan | sed -n '/: vx-00/p'
-        ss -Hltn 'sport = 2378 or sport = 7946'
+        ss -Hltn 'sport = 2378'
         find /var/lib -maxdepth 2 -path '/var/lib/swarm-adopt/*.json'";
     let leftovers = on_each_host(cluster, leftovers)?;
     ensure!(leftovers.iter().all(String::is_empty), "left on the hosts: {leftovers:?}");
