@@ -7,8 +7,9 @@ use serde_json::Value;
 use super::script::Body;
 use super::side::Side;
 
-/// Fields with arbitrary values. Only their presence is compared.
-const ARBITRARY_FIELDS: &[&str] = &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey"];
+/// Fields with arbitrary values. Only their presence is compared. Our VXLAN ids lie far from Docker's on purpose.
+const ARBITRARY_FIELDS: &[&str] =
+    &["PID", "TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey", "UnlockKey", "com.docker.network.driver.overlay.vxlanid_list"];
 /// Fields that only engines newer than the reference engine have.
 const NEWER_FIELDS: &[&str] = &["EnableIPv4"];
 
