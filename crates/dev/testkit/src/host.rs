@@ -277,6 +277,16 @@ impl Host {
         self.switch.set_blocked(self.number, to.number, false)
     }
 
+    /// Drops the overlay packets from this host to `to`. Sessions, Raft and the other direction still work.
+    pub fn block_data_path_to(&self, to: &Host) -> Result<()> {
+        self.switch.set_data_path_blocked(self.number, to.number, true)
+    }
+
+    /// Undoes [`Host::block_data_path_to`].
+    pub fn unblock_data_path_to(&self, to: &Host) -> Result<()> {
+        self.switch.set_data_path_blocked(self.number, to.number, false)
+    }
+
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.power().is_some()

@@ -75,9 +75,11 @@ impl Switch {
         self.nft(
             "table bridge bed {
                 set blocked { type ifname . ifname; }
+                set blocked_data { type ifname . ifname; }
                 chain forward {
                     type filter hook forward priority 0;
                     iifname . oifname @blocked drop
+                    iifname . oifname @blocked_data udp dport { 4789, 51820 } drop
                 }
             }",
         )
@@ -117,9 +119,18 @@ impl Switch {
 
     /// Starts or stops dropping the frames from `from` to `to`. The other direction is not affected.
     pub(crate) fn set_blocked(&self, from: u8, to: u8, blocked: bool) -> Result<()> {
+        self.update_set("blocked", from, to, blocked)
+    }
+
+    /// Like [`Switch::set_blocked`], only for the default ports of VXLAN and WireGuard.
+    pub(crate) fn set_data_path_blocked(&self, from: u8, to: u8, blocked: bool) -> Result<()> {
+        self.update_set("blocked_data", from, to, blocked)
+    }
+
+    fn update_set(&self, set: &str, from: u8, to: u8, blocked: bool) -> Result<()> {
         let verb = if blocked { "add" } else { "delete" };
         let pair = format!("\"{}\" . \"{}\"", port(from), port(to));
-        self.nft(&format!("{verb} element bridge bed blocked {{ {pair} }}"))
+        self.nft(&format!("{verb} element bridge bed {set} {{ {pair} }}"))
     }
 
     fn nft(&self, script: &str) -> Result<()> {
