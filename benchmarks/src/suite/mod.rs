@@ -3,9 +3,8 @@
 mod access;
 mod backup;
 mod exec;
-mod failover;
+mod faults;
 mod hollow;
-mod host_gone;
 mod hosts;
 mod idle;
 mod images;
@@ -38,8 +37,8 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
 /// All other benchmarks, in the order in which they run.
 pub const BENCHMARKS: &[Benchmark] = &[
     writes::BENCHMARK,
-    failover::BENCHMARK,
-    host_gone::BENCHMARK,
+    faults::failover::BENCHMARK,
+    faults::host_gone::BENCHMARK,
     place::BENCHMARK,
     services::create::BENCHMARK,
     services::update::BENCHMARK,

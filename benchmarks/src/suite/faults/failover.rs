@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, until};
 
-pub(super) const BENCHMARK: Benchmark =
+pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "failover", title: "Leader killed (kill -9) → next write accepted, three managers", run };
 
 const HOSTS: u8 = 3;

@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_testkit::{Cluster, Request, Response, SLEEP};
 
-pub(super) const BENCHMARK: Benchmark = Benchmark { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
+pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "host-gone", title: "Worker host gone → its tasks run elsewhere", run };
 
 const WORKERS: u8 = 3;
 const REPLICAS: usize = 8;
