@@ -19,7 +19,7 @@ unit: ## Run the tests that need neither root nor daemons; ONLY and REPEAT as ab
 sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many
 	@cargo run --quiet --locked --package swarm-simulation -- $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),0))
 
-bench: setup ## Compare with Docker Swarm and etcd; ROW=writes runs one benchmark, ROW=list lists them
+bench: setup ## Compare with Docker Swarm, Nomad and etcd; ROW=writes runs one benchmark, ROW=list lists them
 	@sh scripts/bench.sh $(ROW)
 
 chaos: setup ## Inject random faults into five hosts under write load and check that nothing is lost; MINUTES=15 SEED=…

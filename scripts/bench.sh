@@ -1,6 +1,9 @@
 #!/bin/sh
-# Builds release binaries and runs the benchmarks against Docker Swarm and etcd.
+# Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
 # usage: bench.sh [ROW]...
+#
+# SWARM_BASELINE_DIR (outage, failover, idle) and SWARM_CURVE_BASELINE_DIR name the finished programs of an earlier build. An empty value
+# leaves that build out. MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
 cd "$(dirname "$0")/.."
@@ -23,7 +26,17 @@ case " $* " in *" proxy "*)
 	;;
 esac
 
-case " $* " in "  " | *" hosts "*)
+case " $* " in "  " | *" failover "* | *" create "* | *" idle "*)
+	nomad=$PWD/target/nomad-1.11.3
+	PATH=$nomad/bin:$PATH
+	# Debian has no Nomad. The rows also run without it.
+	if ! command -v nomad >/dev/null && command -v micromamba >/dev/null; then
+		micromamba create -q -y -p "$nomad" -c conda-forge nomad=1.11.3
+	fi
+	;;
+esac
+
+case " $* " in *" hosts "*)
 	PATH=$PATH:/usr/sbin
 	{ command -v debootstrap && command -v systemd-nspawn && command -v dpkg-scanpackages; } >/dev/null ||
 		install_packages debootstrap systemd-container dpkg-dev
@@ -33,21 +46,33 @@ esac
 sh scripts/web.sh
 cargo build --release --locked --workspace
 
-# usage: build_baseline DIRECTORY. Builds the manager that the curve compares with, with the same profile as this tree.
+# usage: build_baseline COMMIT CARGO_ARGUMENT... Builds a commit once, with the same profile as this tree. Sets $programs to its directory.
 build_baseline() {
-	mkdir -p "$1"
-	git archive 24a10816b80410b7b09acc3fff8f4241ed0793f9 | tar -x -C "$1"
+	tree=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/baseline-$1
+	programs=$tree/target/release
+	[ ! -e "$tree/complete" ] || return 0
+	mkdir -p "$tree"
+	git archive "$1" | tar -x -C "$tree"
+	shift
 	# The hollow nodes know this message by its new name.
-	grep -rl --include='*.rs' --exclude-dir=target StatusesTaken "$1" | xargs sed -i 's/StatusesTaken/StatusesAcked/g'
+	grep -rl --include='*.rs' --exclude-dir=target StatusesTaken "$tree" | xargs -r sed -i 's/StatusesTaken/StatusesAcked/g'
 	CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-		cargo build --release --locked --manifest-path "$1/Cargo.toml" --target-dir "$1/target" --package swarm-manager
+		cargo build --release --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" "$@"
+	touch "$tree/complete"
 }
 
+case " $* " in "  " | *" outage "* | *" failover "* | *" idle "*)
+	if [ -z "${SWARM_BASELINE_DIR+set}" ]; then
+		build_baseline 4b4095efd9cbe2822519725fef266bc5b18feeae --workspace --bin swarm-agent --bin swarm-manager
+		export SWARM_BASELINE_DIR="$programs"
+	fi
+	;;
+esac
+
 case " $* " in *" curve "*)
-	if [ -z "${SWARM_BASELINE_DIR:-}" ]; then
-		baseline=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/baseline
-		export SWARM_BASELINE_DIR="$baseline/target/release"
-		[ -x "$SWARM_BASELINE_DIR/swarm-manager" ] || build_baseline "$baseline"
+	if [ -z "${SWARM_CURVE_BASELINE_DIR+set}" ]; then
+		build_baseline 24a10816b80410b7b09acc3fff8f4241ed0793f9 --package swarm-manager
+		export SWARM_CURVE_BASELINE_DIR="$programs"
 	fi
 	;;
 esac
@@ -58,5 +83,7 @@ ulimit -n "$(ulimit -H -n)"
 target=$(cd "${CARGO_TARGET_DIR:-target}/release" && pwd)
 results=${target%/*}/bench-results.md
 [ -e "$results" ] || echo '# Benchmark results' >"$results"
-# The timeout stops a hung run. All benchmarks together take less than half an hour.
-SWARM_BIN_DIR=$target exec timeout 1800 "$target/bench" --results "$results" "$@"
+minutes=${MINUTES:-30}
+# The timeout stops a hung run. It allows an hour besides the soak.
+SWARM_BIN_DIR=$target exec timeout "$((60 + minutes))m" "$target/bench" --results "$results" \
+	--soak-minutes "$minutes" ${BUSY_LOOPS:+--busy-loops "$BUSY_LOOPS"} "$@"

@@ -1,15 +1,17 @@
-//! Compares this project with Docker Swarm and etcd on one machine, and loads the control plane with more nodes than real containers allow.
+//! Compares this project with Docker Swarm, Nomad and etcd on one machine, and loads the control plane with simulated nodes.
 //!
 //! `make bench` measures all systems in turn within one run, so that other load on the machine affects them equally. Nothing here is part
 //! of the product.
 
 pub mod api;
+mod baseline;
 pub mod benchmark;
 pub mod docker_swarm;
 pub mod etcd;
 pub mod hollow;
 pub mod load;
 pub mod managers;
+mod nomad;
 mod queries;
 pub mod report;
 pub mod suite;

@@ -12,6 +12,13 @@ pub(crate) fn is_leader(api: impl Fn(&Request) -> Result<Response>) -> Result<bo
     Ok(nodes.as_array().is_some_and(|nodes| nodes.iter().any(|node| node["ID"] == id && node["ManagerStatus"]["Leader"] == true)))
 }
 
+/// Waits until one of the first `managers` hosts leads, and returns its number.
+pub(crate) fn find_leader(managers: u8, timeout: Duration, api: impl Fn(u8, &Request) -> Result<Response>) -> Result<u8> {
+    until("a leader", timeout, || {
+        (1..=managers).find(|number| is_leader(|request| api(*number, request)).unwrap_or(false)).context("no manager leads")
+    })
+}
+
 /// Returns the node id of each task of the service `bench` whose observed and desired states are running.
 pub(crate) fn running_task_nodes(api: impl Fn(&Request) -> Result<Response>) -> Result<Vec<Value>> {
     let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();

@@ -1,7 +1,7 @@
 //! Formats benchmark results as Markdown tables and saves them.
 
 use anyhow::Result;
-use std::{fmt::Write as _, fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 /// One figure of ours and the figures that it is compared with. The strings include their units.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -10,6 +10,9 @@ pub struct Measurement {
     pub label: String,
     pub docker: Option<String>,
     pub etcd: Option<String>,
+    pub nomad: Option<String>,
+    /// The figure of an earlier build of this project.
+    pub baseline: Option<String>,
     pub ours: String,
     /// Our figure relative to the others.
     pub ratio: String,
@@ -18,30 +21,19 @@ pub struct Measurement {
     pub reached: Option<bool>,
 }
 
-/// Formats the results of one benchmark as a Markdown table.
+/// Formats the results of one benchmark as a Markdown table, without the columns that are empty.
 #[must_use]
 pub fn table(lines: &[Measurement]) -> String {
-    let mut text = "| what | Docker Swarm | etcd | ours | ratio | target | reached |\n|---|---|---|---|---|---|---|\n".to_owned();
-    for line in lines {
-        let reached = match line.reached {
-            None => "",
-            Some(true) => "yes",
-            Some(false) => "**no**",
-        };
-        let other = |figure: &Option<String>| figure.clone().unwrap_or_else(|| "–".to_owned());
-        // Writing to a string cannot fail.
-        let _ = writeln!(
-            text,
-            "| {} | {} | {} | {} | {} | {} | {reached} |",
-            line.label,
-            other(&line.docker),
-            other(&line.etcd),
-            line.ours,
-            line.ratio,
-            line.target
-        );
-    }
-    text
+    let header = ["what", "Docker Swarm", "etcd", "Nomad", "baseline", "ours", "ratio", "target", "reached"];
+    let rows = Vec::from_iter(lines.iter().map(|line| {
+        let others = [&line.docker, &line.etcd, &line.nomad, &line.baseline];
+        let [docker, etcd, nomad, baseline] = others.map(|figure| figure.as_deref().unwrap_or_default());
+        let reached = line.reached.map_or("", |reached| if reached { "yes" } else { "**no**" });
+        [line.label.as_str(), docker, etcd, nomad, baseline, &line.ours, &line.ratio, &line.target, reached]
+    }));
+    let columns = Vec::from_iter((0..header.len()).filter(|column| rows.iter().any(|row| !row[*column].is_empty())));
+    let format_row = |row: &[&str; 9]| format!("| {} |\n", Vec::from_iter(columns.iter().map(|column| row[*column])).join(" | "));
+    [header, ["---"; 9]].iter().chain(&rows).map(format_row).collect()
 }
 
 /// Describes the machine and its load in one line.
@@ -56,12 +48,13 @@ pub fn machine() -> String {
     let memory = field(&file("/proc/meminfo"), "MemTotal").split(' ').next().and_then(|k| k.parse::<u64>().ok()).unwrap_or(0) >> 20;
     let load = file("/proc/loadavg").split(' ').take(2).collect::<Vec<_>>().join(" / ");
     format!(
-        "{}: {cores} × {}, {memory} GiB, Linux {}, {}, {}. Load of 1 / 5 minutes at the start: {load}.",
+        "{}: {cores} × {}, {memory} GiB, Linux {}, {}, {}, {}. Load of 1 / 5 minutes at the start: {load}.",
         first_line("date", &["-u", "+%-d %B %Y %H:%M UTC"]),
         field(&cpuinfo, "model name"),
         file("/proc/sys/kernel/osrelease").trim(),
         first_line("dockerd", &["--version"]),
         first_line("etcd", &["--version"]),
+        first_line("nomad", &["--version"]),
     )
 }
 

@@ -7,6 +7,8 @@ use std::{fs, time::Duration};
 pub struct ResourceUsage {
     /// Current resident memory in bytes.
     pub rss: u64,
+    /// The part of `rss` that no file backs.
+    pub rss_anon: u64,
     /// Peak resident memory in bytes.
     pub rss_max: u64,
     /// User and system CPU time.
@@ -25,6 +27,7 @@ impl ResourceUsage {
         let ticks = ticks()? + ticks()?;
         Ok(Self {
             rss: kib("VmRSS:").context("no VmRSS")? * 1024,
+            rss_anon: kib("RssAnon:").context("no RssAnon")? * 1024,
             rss_max: kib("VmHWM:").context("no VmHWM")? * 1024,
             // Linux shows times in hundredths of a second on every architecture.
             cpu: Duration::from_millis(ticks * 10),

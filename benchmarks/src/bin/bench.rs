@@ -10,14 +10,13 @@ use swarm_benchmarks::{
     suite::{BENCHMARKS, LONG_BENCHMARKS},
 };
 
-/// Compares this project with Docker Swarm and etcd.
+/// Compares this project with Docker Swarm, Nomad and etcd.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Benchmarks to run; the default is all but the long ones. `list` prints their names.
     names: Vec<String>,
-    /// Runs fewer rounds, skips Docker Swarm and saves no results.
-    #[arg(long)]
-    quick: bool,
+    #[command(flatten)]
+    options: Options,
     /// File to save the results in.
     #[arg(long)]
     results: Option<PathBuf>,
@@ -33,11 +32,11 @@ fn main() -> Result<ExitCode> {
     for benchmark in select_benchmarks(&arguments.names)? {
         let machine = report::machine();
         println!("## {}\n", benchmark.title);
-        match (benchmark.run)(Options { quick: arguments.quick }) {
+        match (benchmark.run)(arguments.options) {
             Ok(lines) => {
                 let table = report::table(&lines);
                 println!("{table}");
-                if let (Some(path), false) = (&arguments.results, arguments.quick) {
+                if let (Some(path), false) = (&arguments.results, arguments.options.quick) {
                     report::save(path, benchmark.title, &format!("`make bench ROW={}` — {machine}\n\n{table}", benchmark.name))?;
                 }
             }

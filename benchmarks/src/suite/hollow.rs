@@ -2,15 +2,13 @@
 
 use crate::benchmark::{Benchmark, Options, seconds};
 use crate::{
+    baseline,
     hollow::{self, Cost, NodeKind, RunReport, Scenario},
     report::Measurement,
     usage::mb,
 };
-use anyhow::{Context, Result};
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use anyhow::Result;
+use std::{path::Path, time::Duration};
 
 pub(super) const BENCHMARK: Benchmark = Benchmark { name: "hollow", title: "Hollow nodes: create → all tasks reported running", run };
 /// These two take minutes and gigabytes of memory, so they run only when they are named.
@@ -25,7 +23,7 @@ const ROUNDS: usize = 3;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
 /// Names a directory with the `swarm-manager` of another build. The curve measures both builds in turn.
-const BASELINE_VARIABLE: &str = "SWARM_BASELINE_DIR";
+const BASELINE_VARIABLE: &str = "SWARM_CURVE_BASELINE_DIR";
 
 fn run(_options: Options) -> Result<Vec<Measurement>> {
     Ok(lines(&measure(&swarm_testkit::bin_dir()?, TARGET)?))
@@ -37,9 +35,7 @@ fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
 
 fn run_curve(options: Options) -> Result<Vec<Measurement>> {
     let bin_dir = swarm_testkit::bin_dir()?;
-    let baseline_dir = std::env::var_os(BASELINE_VARIABLE).map(PathBuf::from);
-    let baseline_dir =
-        baseline_dir.with_context(|| format!("{BASELINE_VARIABLE} is not set; `make bench ROW=curve` builds the baseline"))?;
+    let baseline_dir = baseline::find_programs(BASELINE_VARIABLE);
     let scenario = |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
     let [mut small, mut medium, mut large, mut old_medium, mut old_large] = [const { Vec::new() }; 5];
     let [mut small_down, mut large_down] = [const { Vec::new() }; 2];
@@ -47,7 +43,8 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
         small.push(measure(&bin_dir, scenario(100))?);
         for (nodes, ours, old) in [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)] {
             ours.push(measure(&bin_dir, scenario(nodes))?);
-            match measure(&baseline_dir, scenario(nodes)) {
+            let Some(baseline_dir) = &baseline_dir else { continue };
+            match measure(baseline_dir, scenario(nodes)) {
                 Ok(report) => old.push(report),
                 // An earlier build may collapse at this size. The comparison then shows fewer runs.
                 Err(error) => eprintln!("the baseline failed with {nodes} nodes: {error:#}"),

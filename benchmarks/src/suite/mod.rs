@@ -32,6 +32,8 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,
     hosts::BENCHMARK,
+    faults::outage::BENCHMARK,
+    faults::soak::BENCHMARK,
 ];
 
 /// All other benchmarks, in the order in which they run.

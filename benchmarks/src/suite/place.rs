@@ -1,4 +1,4 @@
-//! Runs the `index` binary, in which the planner alone places 100,000 tasks on 1,000 nodes.
+//! Runs the `place` binary, in which the planner alone places 100,000 tasks on 1,000 nodes.
 
 use crate::benchmark::{Benchmark, Options};
 use crate::report::Measurement;

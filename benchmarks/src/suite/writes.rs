@@ -175,6 +175,7 @@ fn line(clients: usize, is_through_agent: bool, docker: Option<&LoadReport>, etc
         ratio: ratios.join(", "),
         target: format!("≥ {times_docker} × Docker, ≥ {times_etcd} × etcd"),
         reached: etcd.map(|_| reached.iter().all(|(ratio, target)| ratio.is_none_or(|r| r >= *target))),
+        ..Measurement::default()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Measures the time from killing the leader's processes until another manager accepts a write.
 
-use crate::benchmark::{Benchmark, Options, median, ratio_to_docker, seconds, worst};
-use crate::{docker_swarm, queries, report::Measurement};
+use crate::benchmark::{Benchmark, Options, median, ratios, seconds, summarize, worst};
+use crate::nomad::{self, Nomad};
+use crate::{baseline, docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 use std::{
@@ -18,6 +19,7 @@ const ROUNDS: usize = 10;
 const ROUNDS_QUICK: usize = 3;
 /// Docker's failover is slow, so it gets fewer rounds.
 const ROUNDS_DOCKER: usize = 2;
+const ROUNDS_NOMAD: usize = 5;
 const MEDIAN_MAX: Duration = Duration::from_millis(1000);
 const WORST_MAX: Duration = Duration::from_millis(1500);
 /// The pause between two write attempts.
@@ -26,19 +28,31 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(HOSTS, 0)?;
-    let ours = (0..if options.quick { ROUNDS_QUICK } else { ROUNDS }).map(|n| fail_over_ours(&cluster, n)).collect::<Result<Vec<_>>>()?;
-    let theirs = if options.quick {
-        None
-    } else {
+    let baseline = baseline::form(HOSTS, 0)?;
+    let mut ours = Vec::new();
+    let mut baseline_times = Vec::new();
+    for round in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
+        ours.push(fail_over_ours(&cluster, round)?);
+        baseline_times.extend(baseline.as_ref().map(|baseline| fail_over_ours(baseline, round)).transpose()?);
+    }
+    drop(baseline);
+    let mut nomad_times = Vec::new();
+    let mut docker_times = Vec::new();
+    if !options.quick {
+        if let Some(nomad) = Nomad::form(cluster.testbed(), HOSTS)? {
+            nomad_times = (0..ROUNDS_NOMAD).map(|round| fail_over_nomad(&nomad, round)).collect::<Result<_>>()?;
+        }
         docker_swarm::form(&cluster, HOSTS)?;
-        Some((0..ROUNDS_DOCKER).map(|n| fail_over_docker(&cluster, n)).collect::<Result<Vec<_>>>()?)
-    };
-    let text = |all: &[Duration]| format!("median {}, worst {} of {}", seconds(median(all)), seconds(worst(all)), all.len());
+        docker_times = (0..ROUNDS_DOCKER).map(|round| fail_over_docker(&cluster, round)).collect::<Result<_>>()?;
+    }
+    let text = |times: &[Duration]| (!times.is_empty()).then(|| summarize(times));
     Ok(vec![Measurement {
         label: "next write".to_owned(),
-        docker: theirs.as_ref().map(|t| text(t)),
-        ours: text(&ours),
-        ratio: ratio_to_docker(median(&ours), theirs.as_ref().map(|t| median(t))),
+        docker: text(&docker_times),
+        nomad: text(&nomad_times),
+        baseline: text(&baseline_times),
+        ours: summarize(&ours),
+        ratio: ratios(median(&ours), &[("Docker", &docker_times), ("Nomad", &nomad_times), ("baseline", &baseline_times)]),
         target: format!("median ≤ {}, worst ≤ {}", seconds(MEDIAN_MAX), seconds(WORST_MAX)),
         reached: Some(median(&ours) <= MEDIAN_MAX && worst(&ours) <= WORST_MAX),
         ..Measurement::default()
@@ -46,31 +60,25 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 }
 
 fn fail_over_ours(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leader = until("a leader of ours", TIMEOUT, || {
-        let number = (1..=HOSTS).find(|n| queries::is_leader(|request| cluster.api(*n, request)).unwrap_or(false));
-        number.context("no manager leads")
-    })?;
+    let leader = queries::find_leader(HOSTS, TIMEOUT, |number, request| cluster.api(number, request))?;
     let agent = cluster.agent(leader);
     let manager = agent.manager().context("the leader has no manager")?;
     // The agent dies first, so that it cannot restart the manager.
     agent.kill()?;
     manager.kill()?;
     let other = leader % HOSTS + 1;
-    let took = next_write(&format!("ours-{round}"), |request| cluster.api(other, request))?;
+    let took = next_write(|| cluster.api(other, &service_request(round)))?;
     agent.start_again()?;
     cluster.wait_ready(HOSTS, 0)?;
     Ok(took)
 }
 
 fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
-    let leader = until("a leader of Docker's", TIMEOUT, || {
-        let number = (1..=HOSTS).find(|n| queries::is_leader(|request| cluster.host(*n).docker_api(request)).unwrap_or(false));
-        number.context("no engine leads")
-    })?;
+    let leader = queries::find_leader(HOSTS, TIMEOUT, |number, request| cluster.host(number).docker_api(request))?;
     let host = cluster.host(leader);
     host.kill_dockerd()?;
     let other = cluster.host(leader % HOSTS + 1);
-    let took = next_write(&format!("theirs-{round}"), |request| other.docker_api(request))?;
+    let took = next_write(|| other.docker_api(&service_request(round)))?;
     host.start_dockerd()?;
     until("Docker's managers to be reachable", TIMEOUT, || {
         let nodes = other.docker_api(&Request::get("/nodes"))?.json()?;
@@ -82,17 +90,31 @@ fn fail_over_docker(cluster: &Cluster, round: usize) -> Result<Duration> {
     Ok(took)
 }
 
-/// Retries creating a service without tasks until it exists. A failed attempt may still have been committed.
-fn next_write(name: &str, api: impl Fn(&Request) -> Result<Response>) -> Result<Duration> {
+fn fail_over_nomad(nomad: &Nomad<'_>, round: usize) -> Result<Duration> {
+    let leader = until("a leader of Nomad's", TIMEOUT, || nomad.find_leader())?;
+    nomad.find_process(leader)?.kill()?;
+    let took = next_write(|| nomad.api(leader % HOSTS + 1, &nomad::job_request(&format!("round-{round}"), 0)))?;
+    nomad.start(leader)?;
+    nomad.wait_ready()?;
+    Ok(took)
+}
+
+/// Returns the request that creates a service without tasks.
+fn service_request(round: usize) -> Request {
     let spec = json!({
-        "Name": name,
+        "Name": format!("round-{round}"),
         "TaskTemplate": {"ContainerSpec": {"Image": "none"}},
         "Mode": {"Replicated": {"Replicas": 0}},
     });
+    Request::post("/services/create", &spec)
+}
+
+/// Retries a write until its object exists. A failed attempt may still have been committed.
+fn next_write(write: impl Fn() -> Result<Response>) -> Result<Duration> {
     let started_at = Instant::now();
     loop {
-        match api(&Request::post("/services/create", &spec)) {
-            Ok(response) if response.status == 201 || response.status == 409 => return Ok(started_at.elapsed()),
+        match write() {
+            Ok(response) if matches!(response.status, 200 | 201 | 409) => return Ok(started_at.elapsed()),
             other if started_at.elapsed() > TIMEOUT => bail!("no write was accepted: {other:?}"),
             // There is no leader yet, or the connection broke.
             _ => thread::sleep(PAUSE),

@@ -2,3 +2,6 @@
 
 pub(super) mod failover;
 pub(super) mod host_gone;
+pub(super) mod outage;
+pub(super) mod soak;
+mod traffic;

@@ -1,12 +1,13 @@
-//! Measures the time from creating a service until all its tasks run on three hosts. Compares this project with Docker Swarm and with the
+//! Measures the time from creating a service until all its tasks run on three hosts. Compares this project with Docker Swarm, Nomad and the
 //! engines alone.
 //!
-//! Each figure is a median. The three are measured in turn, so that other load affects them equally.
+//! Each figure is a median. The four are measured in turn, so that other load affects them equally.
 
-use crate::benchmark::{Benchmark, Options, median, millis, ratio_to_docker};
+use crate::benchmark::{Benchmark, Options, median, millis, ratios};
+use crate::nomad::{self, Nomad};
 use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
     thread,
@@ -39,12 +40,15 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     if !options.quick {
         docker_swarm::form(&cluster, 1)?;
     }
+    let nomad = if options.quick { None } else { Nomad::form(cluster.testbed(), 1)? };
     let mut lines = Vec::new();
     for count in COUNTS {
         let mut alone = Vec::new();
         let mut theirs = Vec::new();
+        let mut nomad_times = Vec::new();
         let mut ours = Vec::new();
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
+            nomad_times.extend(nomad.as_ref().map(|nomad| run_job(count, nomad, &cluster)).transpose()?);
             let tries = ALONE_CONCURRENCY.iter().map(|c| engines_alone(&cluster, count, *c));
             alone.push(tries.collect::<Result<Vec<_>>>()?.into_iter().min().context("nothing was measured")?);
             for _ in 0..if count == 10 && !options.quick { PAIRS_WITH_TEN } else { 1 } {
@@ -62,6 +66,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         let alone = median(&alone);
         let ours = median(&ours);
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
+        let all_ratios = ratios(ours, &[("engines alone", &[alone]), ("Docker", &theirs), ("Nomad", &nomad_times)]);
         let theirs = (!options.quick).then(|| median(&theirs));
         let (target, reached) = match count {
             10 => (format!("≤ {DOCKER_RATIO_MAX} × Docker"), theirs.map(|theirs| ours <= theirs.mul_f64(DOCKER_RATIO_MAX))),
@@ -71,8 +76,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         lines.push(Measurement {
             label: format!("{count} replicas (engines alone: {})", millis(alone)),
             docker: theirs.map(millis),
+            nomad: nomad.is_some().then(|| millis(median(&nomad_times))),
             ours: millis(ours),
-            ratio: format!("{ratio:.2} × engines alone {}", ratio_to_docker(ours, theirs)),
+            ratio: all_ratios,
             target,
             reached,
             ..Measurement::default()
@@ -90,20 +96,36 @@ fn service(count: usize, api: impl Fn(&Request) -> Result<swarm_testkit::Respons
     });
     let started_at = Instant::now();
     api(&Request::post("/services/create", &spec))?.ok()?;
-    let filters = json!({"service": ["bench"], "desired-state": ["running"]}).to_string();
-    loop {
-        let tasks = api(&Request::get("/tasks").query("filters", &filters))?.json()?;
-        let running = |t: &&Value| t["Status"]["State"] == "running";
-        if tasks.as_array().map_or(0, |t| t.iter().filter(running).count()) == count {
-            break;
-        }
-        ensure!(started_at.elapsed() < TIMEOUT, "not running in time: {tasks}");
-        thread::sleep(POLL_INTERVAL.max(started_at.elapsed() / POLL_DIVISOR));
-    }
-    let took = started_at.elapsed();
+    let took = poll_running(started_at, count, || Ok(queries::running_task_nodes(&api)?.len()))?;
     api(&Request::new("DELETE", "/services/bench"))?.ok()?;
     queries::wait_for_no_containers(cluster, TIMEOUT)?;
     Ok(took)
+}
+
+/// Like [`service`], with a job of Nomad.
+fn run_job(count: usize, nomad: &Nomad<'_>, cluster: &Cluster) -> Result<Duration> {
+    let started_at = Instant::now();
+    nomad.api(1, &nomad::job_request("bench", count))?.ok()?;
+    let took = poll_running(started_at, count, || nomad.count_running("bench"))?;
+    nomad.api(1, &Request::new("DELETE", "/v1/job/bench?purge=true"))?.ok()?;
+    queries::wait_for_no_containers(cluster, TIMEOUT)?;
+    // Otherwise the clients would collect old allocations while they start new ones.
+    for number in 1..=HOSTS {
+        nomad.api(number, &Request::get("/v1/client/gc"))?.ok()?;
+    }
+    Ok(took)
+}
+
+/// Returns the time from `started_at` until `count` tasks run.
+fn poll_running(started_at: Instant, count: usize, count_running: impl Fn() -> Result<usize>) -> Result<Duration> {
+    loop {
+        let running = count_running()?;
+        if running == count {
+            return Ok(started_at.elapsed());
+        }
+        ensure!(started_at.elapsed() < TIMEOUT, "only {running} of {count} tasks run");
+        thread::sleep(POLL_INTERVAL.max(started_at.elapsed() / POLL_DIVISOR));
+    }
 }
 
 /// Creates and starts the containers through the engines' API, spread over the hosts.

@@ -100,9 +100,15 @@ impl Testbed {
         on.unwrap_or_else(|| self.host(1)).outside_command(program)
     }
 
+    /// The file of the network namespace from which external clients connect.
+    #[must_use]
+    pub fn outside_netns(&self) -> PathBuf {
+        netns_path(&self.switch.netns())
+    }
+
     /// Opens a TCP connection to a host from outside the cluster.
     pub fn connect_from_outside(&self, to: impl Into<SocketAddr>) -> Result<TcpStream> {
-        connect_from(&netns_path(&self.switch.netns()), to.into(), HTTP_TIMEOUT)
+        connect_from(&self.outside_netns(), to.into(), HTTP_TIMEOUT)
     }
 
     /// Sends a GET request to a host from outside the cluster.
