@@ -40,6 +40,9 @@ groups:
       - alert: PathFailed
         expr: swarm_failed_paths > 0
         annotations: {summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes over {{ $labels.transport }}. Run `swarm doctor`."}
+      - alert: PathUnstable
+        expr: changes(swarm_peer_avoidances_total[1h]) > 5
+        annotations: {summary: "{{ $labels.instance }} keeps losing its path to other nodes. The log of swarm-agent names them."}
       - alert: NetworkProblem
         expr: swarm_dataplane_problems > 0
         for: 2m

@@ -5,7 +5,7 @@ use super::{
     host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
     monitor::{PathMonitor, ROUND},
-    paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_transport, describe_failed, list_paths},
+    paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_avoidance, check_transport, describe_failed, list_paths},
     prober::{Prober, SMALL_BYTES},
     published_ports::check_published_ports,
 };
@@ -17,7 +17,11 @@ use crate::{
     watch_ext::send_if_changed,
 };
 use futures_util::future::BoxFuture;
-use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    time::Duration,
+};
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity};
 use tokio::{
@@ -114,15 +118,26 @@ impl MemberChecks {
             findings
         };
         let former = self.host.check_former_tasks(Some(self.node_id));
-        let (host, former, rules, managers, data_path) = tokio::join!(
+        let (host, former, rules, managers, data_path, avoided) = tokio::join!(
             self.host.check(),
             former,
             check_vni_rules(self.networks.view()),
             self.managers.check_ports(self.node_id),
-            data_path
+            data_path,
+            self.check_avoided_peers()
         );
-        [host, Vec::from_iter(former), rules, self.managers.check_session(), self.check_networks(), self.check_proxy(), managers, data_path]
-            .concat()
+        [
+            host,
+            Vec::from_iter(former),
+            rules,
+            self.managers.check_session(),
+            self.check_networks(),
+            self.check_proxy(),
+            managers,
+            data_path,
+            avoided,
+        ]
+        .concat()
     }
 
     /// Returns the errors of the host, and all problems of its paths.
@@ -141,6 +156,14 @@ impl MemberChecks {
         let errors = status.errors.iter().map(|error| Finding::error("networks", error, ADVICE));
         let findings: Vec<_> = errors.chain(status.warnings.iter().map(|warning| Finding::warning("networks", warning, ADVICE))).collect();
         if findings.is_empty() { vec![Finding::ok("networks", "the agent has configured all networks")] } else { findings }
+    }
+
+    async fn check_avoided_peers(&self) -> Vec<Finding> {
+        let avoided = self.networks.avoided_peers();
+        let nodes: BTreeSet<_> = avoided.iter().map(|avoided| avoided.peer.node).collect();
+        // Without a manager the findings have only the addresses, and the check of the session reports the cause.
+        let names = if nodes.is_empty() { BTreeMap::new() } else { self.managers.connected_nodes(nodes).await.unwrap_or_default() };
+        check_avoidance(&avoided, &names, self.networks.peers_rx.borrow().error.as_deref())
     }
 
     fn check_proxy(&self) -> Vec<Finding> {

@@ -1,10 +1,11 @@
 //! Lists the paths of this node, and turns the results of their probes into findings. Does no I/O.
 
-use crate::network::{transit_peers, vxlan_port};
+use crate::network::{AvoidedPeers, transit_peers, vxlan_port};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
 };
+use swarm_dataplane::Reachability;
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView};
 use swarm_types::{Finding, NodeId, OPTION_MTU, Severity};
 
@@ -122,6 +123,29 @@ pub(super) fn check_transport(transport: Transport, packet_bytes: u16, incomplet
     findings
 }
 
+/// `names` has the host names that are known. `probe_error` is that of the data plane's monitor.
+pub(super) fn check_avoidance(avoided: &AvoidedPeers, names: &BTreeMap<NodeId, String>, probe_error: Option<&str>) -> Vec<Finding> {
+    const CHECK: &str = "avoided-nodes";
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for avoided in avoided.iter() {
+        let DataPathNode { node, vtep, .. } = avoided.peer;
+        let transport = if avoided.is_encrypted { Transport::Wireguard } else { Transport::Vxlan };
+        let name = names.get(&node).map_or_else(|| vtep.to_string(), |name| format!("{name} ({vtep})"));
+        groups.entry((transport, avoided.reachability)).or_default().push(name);
+    }
+    let mut findings = Vec::from_iter(groups.into_iter().map(|((transport, reachability), names)| {
+        let (reason, advice) = if reachability == Reachability::Recovering {
+            ("the path failed recently", "This ends within a minute. If it lasts, look for packet loss between these hosts")
+        } else {
+            ("probes get no reply", "Check the other host, and the network and the firewalls between the two")
+        };
+        let message = format!("new connections on {} avoid the tasks on {}: {reason}", transport.networks(), join_names(names));
+        Finding::warning(CHECK, message, advice)
+    }));
+    findings.extend(probe_error.map(|error| Finding::warning("networks", error, "Until the cause is gone, traffic avoids no failed node")));
+    if findings.is_empty() { vec![Finding::ok(CHECK, "this node avoids no other")] } else { findings }
+}
+
 /// A path that no network uses is only a warning.
 fn finding_of(paths: &[(&PeerPath, &String)], message: String, advice: String) -> Option<Finding> {
     let severity = if paths.iter().any(|(path, _)| path.is_used) { Severity::Error } else { Severity::Warning };
@@ -129,7 +153,10 @@ fn finding_of(paths: &[(&PeerPath, &String)], message: String, advice: String) -
 }
 
 fn name_nodes(paths: &[(&PeerPath, &String)]) -> String {
-    let mut names: Vec<_> = paths.iter().map(|(path, name)| format!("{name} ({})", path.remote.ip())).collect();
+    join_names(paths.iter().map(|(path, name)| format!("{name} ({})", path.remote.ip())).collect())
+}
+
+fn join_names(mut names: Vec<String>) -> String {
     names.sort();
     match names.split_at_checked(NAMED_NODES_MAX) {
         Some((named, others)) if !others.is_empty() => format!("{} and {} more", named.join(", "), others.len()),

@@ -87,6 +87,20 @@ impl Metrics {
         let status = self.networks.status().borrow().clone();
         out.add_counter("dataplane_repairs", "Kernel entries that the agent restored after an external change", status.repaired);
         out.add_gauge("dataplane_problems", "Networks and ports that the agent cannot configure", status.problems().count());
+        let avoided = self.networks.avoided_peers();
+        let avoided = avoided.iter().map(|avoided| {
+            let transport = if avoided.is_encrypted { "wireguard" } else { "vxlan" };
+            (
+                LabelSet::new(&[
+                    ("peer", &avoided.peer.vtep.to_string()),
+                    ("transport", transport),
+                    ("peer_id", avoided.peer.node.as_str()),
+                ]),
+                1_u64,
+            )
+        });
+        out.add_gauges("peer_avoided", "The nodes whose tasks this node avoids, because it could not reach them", avoided);
+        out.add_counter("peer_avoidances", "How often this node began to avoid another", self.networks.peers_rx.borrow().avoidances);
         match self.networks.observe_port_connections() {
             Ok(ports) => {
                 let series = ports.into_iter().map(|((protocol, port), (service, count))| {

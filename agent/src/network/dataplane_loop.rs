@@ -1,7 +1,7 @@
 //! Decides when to reconcile the kernel with the [`NetworkConfig`], and serializes all dataplane operations on a blocking thread.
 //!
-//! A config change triggers an incremental pass over the changed and the encrypted networks ([`Dataplane::update`]). A full pass
-//! ([`Dataplane::ensure`]) runs:
+//! A change of the config or of the avoided nodes ([`PeerMonitor`]) triggers an incremental pass over the changed and the encrypted networks
+//! ([`Dataplane::update`]). A full pass ([`Dataplane::ensure`]) runs:
 //! - every 15 s;
 //! - immediately when the kernel reports an external change ([`KernelWatch`]);
 //! - within 5 s of the agent's own changes, whose events hide those of external changes;
@@ -11,6 +11,7 @@
 //! holds any other needed resource, the retries back off to 30 s.
 
 use super::{
+    avoidance::{AvoidedPeer, AvoidedPeers, probe_targets},
     config::{MemberConfig, NetworkConfig},
     dns::DnsService,
     link_repair::{LinkSpec, restore_links},
@@ -25,7 +26,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{Comparison, Dataplane, KernelWatch, Report, transit_id};
+use swarm_dataplane::{AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, transit_id};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId, PortHandover};
 use tokio::{
@@ -102,6 +103,10 @@ enum PassScope {
 pub(super) struct DataplaneLoop {
     dataplane: Arc<Mutex<Dataplane>>,
     watch: Arc<Mutex<KernelWatch>>,
+    monitor: Arc<Mutex<PeerMonitor>>,
+    pub(super) peers_rx: watch::Receiver<PeerStatus>,
+    /// Those of the last pass.
+    avoided: AvoidedPeers,
     last_pass_at: Instant,
     next_full_pass_at: Instant,
     /// The last pass repaired external changes. More may have happened unnoticed during that pass.
@@ -110,7 +115,7 @@ pub(super) struct DataplaneLoop {
     requests: mpsc::Receiver<Request>,
     status: watch::Sender<NetworkStatus>,
     applied_generation: watch::Sender<Generation>,
-    /// The input of the last pass, whatever its result. It changes after `applied_generation`.
+    /// The input of the last pass, whatever its result, without the avoided tasks of the proxy. It changes after `applied_generation`.
     pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
@@ -134,7 +139,11 @@ impl DataplaneLoop {
         dns: Arc<DnsService>,
         tunnel: TunnelSettings,
     ) -> Self {
+        let monitor = dataplane.peer_monitor();
         Self {
+            peers_rx: monitor.subscribe(),
+            monitor: Arc::new(Mutex::new(monitor)),
+            avoided: AvoidedPeers::default(),
             watch: Arc::new(Mutex::new(dataplane.watch())),
             dataplane: Arc::new(Mutex::new(dataplane)),
             last_pass_at: Instant::now(),
@@ -174,6 +183,11 @@ impl DataplaneLoop {
                         return;
                     }
                     if !self.confirm_if_unchanged() {
+                        self.apply_change().await;
+                    }
+                }
+                Ok(()) = self.peers_rx.changed() => {
+                    if self.observe_avoided().1 != self.avoided {
                         self.apply_change().await;
                     }
                 }
@@ -223,8 +237,32 @@ impl DataplaneLoop {
         self.dns.publish(&self.config);
         self.applied_generation.send_replace(member.generation);
         self.status.send_modify(|status| status.generation = member.generation);
-        self.reconciled_tx.send_replace(NetworkConfig::Member(member));
+        self.publish_reconciled(NetworkConfig::Member(member));
         true
+    }
+
+    fn publish_reconciled(&self, mut config: NetworkConfig) {
+        if let NetworkConfig::Member(member) = &mut config {
+            self.avoided.apply_to_proxy(&mut member.view.proxy);
+        }
+        self.reconciled_tx.send_replace(config);
+    }
+
+    fn observe_avoided(&mut self) -> (AvoidedPaths, AvoidedPeers) {
+        let paths = self.peers_rx.borrow_and_update().avoided.clone();
+        let peers = self.config.borrow().member().map(|member| AvoidedPeers::new(&member.view, &paths));
+        (paths, peers.unwrap_or_default())
+    }
+
+    fn set_avoided(&mut self, avoided: AvoidedPeers) {
+        for AvoidedPeer { peer, is_encrypted, .. } in avoided.without(&self.avoided) {
+            tracing::warn!(node = %peer.node, address = %peer.vtep, is_encrypted, "a node is unreachable; new connections avoid its tasks");
+        }
+        for AvoidedPeer { peer, is_encrypted, .. } in self.avoided.without(&avoided) {
+            tracing::info!(node = %peer.node, address = %peer.vtep, is_encrypted, "a node is no longer avoided");
+        }
+        self.dns.avoid(avoided.clone());
+        self.avoided = avoided;
     }
 
     async fn full_pass(&mut self) {
@@ -251,14 +289,16 @@ impl DataplaneLoop {
     async fn reconcile(&mut self, scope: PassScope) -> Instant {
         let config = self.config.borrow_and_update().clone();
         self.has_repaired = false;
+        let (avoided_paths, avoided_peers) = self.observe_avoided();
+        self.set_avoided(avoided_peers);
         // A task that is out of service leaves DNS first, then the load balancers. Only then is the generation confirmed.
         self.dns.publish(&self.config);
         let succeeded = match config.clone() {
             NetworkConfig::Unknown => true,
             NetworkConfig::NoCluster => self.clear().await,
-            NetworkConfig::Member(member) => self.ensure(member, scope).await,
+            NetworkConfig::Member(member) => self.ensure(member, avoided_paths, scope).await,
         };
-        self.reconciled_tx.send_replace(config);
+        self.publish_reconciled(config);
         self.last_pass_at = Instant::now();
         let delay = self.next_delay(succeeded);
         self.last_pass_at + if self.has_repaired { RECONCILE_INTERVAL_MIN } else { delay }
@@ -280,6 +320,8 @@ impl DataplaneLoop {
             // Open sockets would keep the namespaces alive.
             self.dns.close();
             lock(&self.watch).close();
+            let monitor = Arc::clone(&self.monitor);
+            self.blocking(move |_| lock(&monitor).stop()).await;
             let cleared = self.blocking(Dataplane::clear).await;
             self.is_clear = cleared.is_ok();
             let errors = cleared.err().unwrap_or_default();
@@ -288,7 +330,7 @@ impl DataplaneLoop {
         self.is_clear
     }
 
-    async fn ensure(&mut self, member: MemberConfig, scope: PassScope) -> bool {
+    async fn ensure(&mut self, member: MemberConfig, avoided: AvoidedPaths, scope: PassScope) -> bool {
         self.is_clear = false;
         self.status.send_modify(|status| status.is_clear = false);
         let generation = member.generation;
@@ -296,8 +338,9 @@ impl DataplaneLoop {
         let dns = Arc::clone(&self.dns);
         let tunnel = self.tunnel.clone();
         let watch = Arc::clone(&self.watch);
+        let monitor = Arc::clone(&self.monitor);
         let result = self.blocking(move |dataplane| {
-            let result = pass(dataplane, scope, &dns, &tunnel, &member);
+            let result = pass(dataplane, scope, &dns, &tunnel, &member, &avoided, &mut lock(&monitor));
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str).chain([false, true].map(transit_id))) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
@@ -481,6 +524,8 @@ fn pass(
     dns: &DnsService,
     tunnel: &TunnelSettings,
     member: &MemberConfig,
+    avoided: &AvoidedPaths,
+    monitor: &mut PeerMonitor,
 ) -> Result<PassOutcome, PassError> {
     // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
     for problem in dns.listen(&member.view) {
@@ -489,7 +534,8 @@ fn pass(
     let (_, vtep) = data_path_identity(member.node, &member.view)?;
     let underlay = dataplane.underlay_mtu(vtep)?;
     let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
-    let plan = plan(member.node, &member.view, underlay.unwrap_or(MTU_DEFAULT), tunnel)?;
+    let mut plan = plan(member.node, &member.view, underlay.unwrap_or(MTU_DEFAULT), tunnel)?;
+    plan.desired.avoid(avoided);
     let mut report = match scope {
         PassScope::Incremental => dataplane.update(&plan.desired),
         PassScope::Full(links) => {
@@ -499,6 +545,7 @@ fn pass(
         }
     };
     report.warnings.extend(dns.listen(&member.view));
+    report.warnings.extend(monitor.set_targets(&plan.desired, probe_targets(&member.view)).err().map(|error| chain(&error)));
     Ok(PassOutcome { plan, report })
 }
 

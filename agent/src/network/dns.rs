@@ -7,9 +7,10 @@ pub(super) mod redirects;
 
 use super::{
     attachments::NameServers,
+    avoidance::AvoidedPeers,
     config::{MemberConfig, NetworkConfig},
 };
-use crate::error_chain::chain;
+use crate::{error_chain::chain, watch_ext::send_if_changed};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     net::{IpAddr, SocketAddr},
@@ -19,8 +20,9 @@ use std::{
 use swarm_dataplane::{
     EntryDiff, Netns, Prefix,
     dns::{Client, Forward, Server, Tables, Zone},
+    most_reachable,
 };
-use swarm_protocol::{NetworkTable, NetworkView};
+use swarm_protocol::{NetworkEndpoint, NetworkTable, NetworkView};
 use swarm_types::{NetworkId, NodeId, ServiceId, TaskId};
 use tokio::sync::watch;
 
@@ -31,6 +33,8 @@ pub(super) struct DnsService {
     server: Server,
     prefix: Prefix,
     zones: Mutex<Zones>,
+    /// Changes only under the lock of `zones`.
+    avoided: watch::Sender<AvoidedPeers>,
     servers: NameServers,
 }
 
@@ -39,7 +43,15 @@ type Zones = HashMap<NetworkId, (Arc<NetworkTable>, Arc<Zone>)>;
 
 impl DnsService {
     pub(super) fn new(prefix: Prefix, resolv_conf: PathBuf, servers: NameServers) -> Self {
-        Self { server: Server::new(resolv_conf), prefix, zones: Mutex::default(), servers }
+        Self { server: Server::new(resolv_conf), prefix, zones: Mutex::default(), avoided: watch::Sender::default(), servers }
+    }
+
+    /// Takes effect with the next [`Self::publish`].
+    pub(super) fn avoid(&self, avoided: AvoidedPeers) {
+        let mut zones = self.zones.lock().unwrap_or_else(PoisonError::into_inner);
+        if send_if_changed(&self.avoided, avoided) {
+            zones.clear();
+        }
     }
 
     /// Rebuilds the server's tables from the current config.
@@ -55,7 +67,7 @@ impl DnsService {
                 Tables::default()
             }
             NetworkConfig::Member(member) => {
-                refresh_zones(&mut zones, &member.view);
+                refresh_zones(&mut zones, &member.view, &self.avoided.borrow());
                 tables(member, &zones, &self.servers.lock().unwrap_or_else(PoisonError::into_inner))
             }
         };
@@ -89,7 +101,7 @@ impl DnsService {
     /// Compares the served names of a network with the desired ones.
     pub(super) fn compare(&self, table: &NetworkTable) -> EntryDiff {
         let id = table.network.id.to_string();
-        let desired = zone(table);
+        let desired = zone(table, &self.avoided.borrow());
         let tables = self.server.tables();
         let known = |zone: &Zone| -> BTreeSet<String> { zone.names().map(|(name, addresses)| format!("{name} {addresses:?}")).collect() };
         let desired = known(&desired);
@@ -128,20 +140,21 @@ fn gateways(table: &NetworkTable) -> Vec<IpAddr> {
 }
 
 /// Rebuilds only the zones whose tables changed.
-fn refresh_zones(zones: &mut Zones, view: &NetworkView) {
+fn refresh_zones(zones: &mut Zones, view: &NetworkView, avoided: &AvoidedPeers) {
     zones.retain(|id, _| view.tables.contains_key(id));
     for (id, table) in &view.tables {
         if !zones.get(id).is_some_and(|(of, _)| Arc::ptr_eq(of, table)) {
-            zones.insert(*id, (Arc::clone(table), Arc::new(zone(table))));
+            zones.insert(*id, (Arc::clone(table), Arc::new(zone(table, avoided))));
         }
     }
 }
 
-fn zone(table: &NetworkTable) -> Zone {
+/// An avoided task leaves the names of its service, and keeps its own.
+fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
     let subnets = table.network.subnets.iter().map(|subnet| subnet.subnet).collect();
     let mut zone = Zone::new(&table.network.name, subnets);
     let mut guests = Zone::default();
-    let mut in_service = HashMap::<ServiceId, Vec<IpAddr>>::new();
+    let mut in_service = HashMap::<ServiceId, Vec<&NetworkEndpoint>>::new();
     // A task's hostname may equal the name of a service. The service takes precedence.
     let of_services = table.services.values().flat_map(|service| {
         std::iter::once(&service.name).chain(&service.aliases).map(|name| (service.is_guest, name.to_ascii_lowercase()))
@@ -156,7 +169,7 @@ fn zone(table: &NetworkTable) -> Zone {
                 let names = std::iter::once(&endpoint.name).chain(own).map(String::as_str);
                 zone.add_task(names, &endpoint.addresses, endpoint.in_service);
                 if endpoint.in_service {
-                    in_service.entry(service).or_default().extend(&endpoint.addresses);
+                    in_service.entry(service).or_default().push(endpoint);
                 }
             }
             None => {
@@ -168,7 +181,9 @@ fn zone(table: &NetworkTable) -> Zone {
     for service in table.services.values() {
         let names = std::iter::once(&service.name).chain(&service.aliases).map(String::as_str);
         let zone = if service.is_guest { &mut guests } else { &mut zone };
-        zone.add_service(names, &service.vips, in_service.get(&service.service).map_or(&[][..], Vec::as_slice));
+        let tasks = in_service.get(&service.service).into_iter().flatten();
+        let tasks = most_reachable(tasks, |task| avoided.reachability(task.node, table.network.encrypted));
+        zone.add_service(names, &service.vips, &Vec::from_iter(tasks.flat_map(|task| &task.addresses).copied()));
     }
     zone.add_guests(guests);
     zone

@@ -1,7 +1,7 @@
 //! Implements cluster networks on this host.
 //!
 //! The worker publishes a [`NetworkConfig`], first from its records on disk and then from the managers. These loops act on it:
-//! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`.
+//! - `dataplane_loop` applies it to the kernel through `swarm_dataplane`, without the backends on unreachable nodes (`avoidance`).
 //! - `dns` builds the DNS tables, and redirects the queries of containers that were connected later.
 //! - `isolation` filters the packets of the tasks of restricted stacks.
 //! - `proxy` runs the reverse proxy.
@@ -16,6 +16,7 @@
 //! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the agent is down.
 
 mod attachments;
+mod avoidance;
 mod config;
 mod container_recovery;
 mod container_setup;
@@ -37,6 +38,7 @@ mod routes;
 mod tunnel_key;
 
 pub use attachments::{AttachmentApi, ManagersUnavailable};
+pub(crate) use avoidance::AvoidedPeers;
 pub use config::{MemberConfig, NetworkConfig};
 pub use container_recovery::StandaloneContainers;
 pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
@@ -72,7 +74,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_dataplane::{Dataplane, Netns, Prefix, TaskFilter, UserspaceTunnel};
+use swarm_dataplane::{Dataplane, Netns, PeerStatus, Prefix, TaskFilter, UserspaceTunnel};
 use swarm_protocol::Generation;
 use swarm_types::TunnelEndpoint;
 use tokio::sync::{mpsc, watch};
@@ -98,6 +100,7 @@ pub struct Networks {
     pub(crate) prefix: Prefix,
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
+    pub(crate) peers_rx: watch::Receiver<PeerStatus>,
     pub(crate) proxy: ProxyHandle,
     pub(crate) isolation: TaskIsolation,
     cleanup: watch::Receiver<CleanupState>,
@@ -224,6 +227,7 @@ impl Networks {
             prefix,
             config: Arc::new(config),
             status: status_rx,
+            peers_rx: loops.dataplane_loop.peers_rx.clone(),
             proxy: loops.proxy_loop.handle(),
             isolation,
             cleanup: cleanup_rx,
@@ -263,6 +267,10 @@ impl Networks {
     #[must_use]
     pub fn status(&self) -> watch::Receiver<NetworkStatus> {
         self.status.clone()
+    }
+
+    pub(crate) fn avoided_peers(&self) -> AvoidedPeers {
+        AvoidedPeers::new(&self.view(), &self.peers_rx.borrow().avoided)
     }
 
     /// Declares that the host is in no cluster, which starts the removal of all its networks.

@@ -148,7 +148,7 @@ fn tunnel_config(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: Local
     TunnelConfig { key: end.key, port: end.port, mtu, peers: peers.collect() }
 }
 
-fn index(node: &DataPathNode) -> Option<u16> {
+pub(super) fn index(node: &DataPathNode) -> Option<u16> {
     u16::try_from(node.index).ok().filter(|index| (1..=0x7fff).contains(index))
 }
 
@@ -187,6 +187,7 @@ fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Ba
         remote,
         services: vips.map(|(vip, service)| (vip, same_family(vip, service))).collect(),
         transit: TransitRole::None,
+        stale_flows: BTreeMap::new(),
     })
 }
 

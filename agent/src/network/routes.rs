@@ -71,6 +71,7 @@ mod tests {
             encrypted: false,
             local: BTreeSet::new(),
             transit: Default::default(),
+            stale_flows: Default::default(),
             remote: BTreeMap::new(),
             services: BTreeMap::new(),
         }

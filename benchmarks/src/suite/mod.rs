@@ -49,6 +49,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     networks::network::BENCHMARK,
     networks::start::BENCHMARK,
     networks::rules::BENCHMARK,
+    networks::peers::BENCHMARK,
     hollow::BENCHMARK,
     idle::BENCHMARK,
     services::ls::BENCHMARK,

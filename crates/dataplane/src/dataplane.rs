@@ -5,21 +5,23 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::desired::{DesiredState, Family, Mesh, Network, TransitRole};
-use crate::devices::kernel::{Kernel, ensure_setting, ensure_settings, has_ipv6};
+use crate::devices::kernel::Kernel;
 use crate::devices::netns::Netns;
+use crate::devices::network_namespace::{ensure_network_settings, prepare, remove_namespace};
 use crate::devices::routes::{Devices, ensure_entries};
 use crate::devices::vxlan::Device;
 use crate::error::{Error, chain};
-use crate::names::{Prefix, TRANSIT_LINK, TUNNEL, VXLAN};
+use crate::names::{Prefix, VXLAN};
 use crate::netfilter::isolation::Isolation;
 use crate::netfilter::load_balancer::{mesh_table, network_table};
 use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::port_reservation::{OpenPorts, PortReservations};
+use crate::reachability::PeerMonitor;
 use crate::report::Report;
 use crate::tunnel::{Tunnel, UserspaceTunnel};
 use crate::watch::KernelWatch;
 use crate::{
-    devices::{desired_entries, veth},
+    devices::desired_entries,
     netfilter::{conntrack, firewall, nft},
 };
 use crate::{mesh, transit};
@@ -97,6 +99,12 @@ impl Dataplane {
     #[must_use]
     pub fn watch(&self) -> KernelWatch {
         KernelWatch::new(self.prefix, self.host.clone())
+    }
+
+    /// Creates a monitor without targets.
+    #[must_use]
+    pub fn peer_monitor(&self) -> PeerMonitor {
+        PeerMonitor::new(self.prefix, self.host.clone())
     }
 
     /// Opens the namespace of a network. Fails if the network does not exist on this node.
@@ -263,7 +271,7 @@ impl Dataplane {
         is_unchanged && !self.uplinks.is_empty() && !self.unfinished.contains_key(id) && !self.unfinished.contains_key(MESH)
     }
 
-    /// Returns whether tracked flows may point to a removed task. Dumping conntrack is slow on a busy host, so other changes skip it.
+    /// Returns whether tracked flows may be stale. Dumping conntrack is slow on a busy host, so other changes skip it.
     fn needs_conntrack_purge(&self, desired: &DesiredState, id: &str) -> bool {
         let networks = |id| Some((self.last.as_ref()?.networks.get(id)?, desired.networks.get(id)?));
         let Some((before, now)) = networks(id) else { return true };
@@ -273,6 +281,7 @@ impl Dataplane {
             || self.unfinished.contains_key(id)
             || self.unfinished.contains_key(MESH)
             || previous.any(|address| now.is_unassigned(*address))
+            || now.stale_flows.iter().any(|(task, flows)| before.stale_flows.get(task) != Some(flows))
     }
 
     /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.
@@ -330,7 +339,7 @@ impl Dataplane {
         }
         let device = Device::of_network(desired, network);
         let needs_device = namespace.enter(|| {
-            if network.has_ipv6() { ensure_dual_stack_settings(report) } else { ensure_settings(SETTINGS, report) }?;
+            ensure_network_settings(network, report)?;
             Kernel::with_connection(async |kernel| prepare(kernel, network, &device, report).await)
         })?;
         if needs_device {
@@ -368,7 +377,7 @@ impl Dataplane {
             // No other software has rules in this namespace.
             let loaded = load(tables.into_iter().zip(before).collect(), false, report)?;
             for family in families.iter().filter(|_| needs_conntrack_purge) {
-                report.purged += conntrack::purge(*family, |backend| network.is_unassigned(backend))?;
+                report.purged += conntrack::purge(*family, network)?;
             }
             Ok(loaded)
         })?;
@@ -502,7 +511,7 @@ impl Dataplane {
                 let loaded = load(vec![(table, before)], true, report)?;
                 report.purged += conntrack::purge_overridden(family, mesh, ingress)?;
                 if needs_conntrack_purge {
-                    report.purged += conntrack::purge(family, |backend| ingress.is_unassigned(backend))?;
+                    report.purged += conntrack::purge(family, ingress)?;
                 }
                 Ok(loaded)
             });
@@ -534,58 +543,4 @@ impl Dataplane {
             }
         }
     }
-}
-
-/// Deletes the VXLAN or tunnel device explicitly. An open socket keeps the namespace alive, and the device would hold its VNI or port.
-fn remove_namespace(name: &str) -> Result<(), Error> {
-    if let Some(namespace) = Netns::find(name)? {
-        namespace.enter(|| {
-            Kernel::with_connection(async |kernel| {
-                kernel.delete_link_named(VXLAN).await?;
-                kernel.delete_link_named(TUNNEL).await
-            })
-        })?;
-    }
-    Netns::remove(name)
-}
-
-/// The sysctls of a network's namespace. Without `accept_local`, the fwmark rules would force a reverse path lookup for every packet.
-const SETTINGS: &[(&str, &str)] = &[
-    ("ipv4/ip_forward", "1"),
-    ("ipv4/conf/all/accept_local", "1"),
-    ("ipv4/conf/all/rp_filter", "0"),
-    ("ipv4/conf/default/rp_filter", "0"),
-    ("ipv4/conf/all/send_redirects", "0"),
-    ("ipv4/conf/default/send_redirects", "0"),
-];
-
-/// The additional sysctls for IPv6. Duplicate address detection is off, so addresses are usable immediately.
-const SETTINGS_IPV6: &[(&str, &str)] = &[
-    ("ipv6/conf/all/disable_ipv6", "0"),
-    ("ipv6/conf/default/disable_ipv6", "0"),
-    ("ipv6/conf/default/accept_dad", "0"),
-    ("ipv6/conf/all/forwarding", "1"),
-];
-
-fn ensure_dual_stack_settings(report: &mut Report) -> Result<(), Error> {
-    if !has_ipv6() {
-        return Err(Error::NoIpv6);
-    }
-    SETTINGS.iter().chain(SETTINGS_IPV6).try_for_each(|(name, value)| ensure_setting(name, value, report))
-}
-
-/// Reconciles the existing devices of a network. Returns whether the caller must create the VXLAN device, from another namespace.
-async fn prepare(kernel: &Kernel, network: &Network, vxlan: &Device, report: &mut Report) -> Result<bool, Error> {
-    let links = kernel.links().await?;
-    if let Some(link) = links.get("lo") {
-        kernel.ensure_up("lo", link, report).await?;
-    }
-    for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
-        veth::ensure_link_settings(name, report)?;
-    }
-    if let Some(link) = links.get(TRANSIT_LINK).filter(|_| network.transit != TransitRole::Target) {
-        kernel.delete_link(link.index).await?;
-        report.record_removal(format_args!("device {TRANSIT_LINK}"));
-    }
-    vxlan.prepare(kernel, links.get(VXLAN), report).await
 }

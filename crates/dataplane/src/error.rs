@@ -40,6 +40,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    #[error("could not probe other nodes")]
+    Probe(#[source] io::Error),
     #[error("another agent on this host runs the routing mesh, with the device {0}")]
     MeshTaken(String),
     #[error("this host has no IPv6")]

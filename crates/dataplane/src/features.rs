@@ -36,7 +36,11 @@ impl KernelFeatures {
                 let device = LinkVxlan::new(VXLAN, 1).build();
                 kernel.handle.link().add(device).execute().await.map_err(Error::netlink("create a VXLAN device"))
             });
-            Ok(Self { nftables: nft::apply(SAMPLE_RULES), vxlan, conntrack: conntrack::purge(Family::V4, |_| false).map(drop) })
+            Ok(Self {
+                nftables: nft::apply(SAMPLE_RULES),
+                vxlan,
+                conntrack: conntrack::purge_untranslated(Family::V4, |_, _| false).map(drop),
+            })
         })
     }
 }

@@ -5,7 +5,7 @@
 //! load-balances the VIPs. IPv6 is disabled in the namespace of an IPv4-only network.
 //!
 //! `mesh` describes the routing mesh, `isolation` the rules for the host's containers, `tunnel` the encrypted networks, `transit` the paths
-//! of the reverse proxy and [`dns`] the service discovery.
+//! of the reverse proxy, `reachability` the avoidance of failed nodes and [`dns`] the service discovery.
 //!
 //! Invariants:
 //! - Applying the same state twice changes nothing. External changes are repaired and reported.
@@ -28,6 +28,7 @@ mod port_reservation;
 mod private_key;
 mod probe;
 mod program;
+mod reachability;
 mod report;
 mod transit;
 mod tunnel;
@@ -36,7 +37,7 @@ mod watch;
 pub use compare::{Comparison, EntryDiff};
 pub use dataplane::Dataplane;
 pub use desired::{
-    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, Subnet, TransitRole, TransitTarget, TunnelConfig, TunnelPeer,
+    DesiredState, Mesh, Network, Peer, Protocol, PublishedPort, StaleFlows, Subnet, TransitRole, TransitTarget, TunnelConfig, TunnelPeer,
 };
 pub use devices::netns::Netns;
 pub use devices::reply_routes::ensure_reply_routes;
@@ -51,6 +52,7 @@ pub use netfilter::port_counters::PortCounters;
 pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
+pub use reachability::{AvoidedPaths, DataPath, PeerMonitor, PeerStatus, ProbeTarget, Reachability, most_reachable};
 pub use report::Report;
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
 pub use tunnel::{UserspaceTunnel, run_userspace_tunnel};

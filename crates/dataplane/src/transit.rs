@@ -72,6 +72,7 @@ impl DesiredState {
             remote,
             services: BTreeMap::new(),
             transit: TransitRole::Transit(targets),
+            stale_flows: BTreeMap::new(),
         };
         self.networks.insert(transit_id(is_encrypted).to_owned(), network);
     }

@@ -3,6 +3,7 @@
 //! Each check starts with the proxy on, with its default settings, and with three tasks of `shop` behind [`SHOP`]. It restores that state.
 
 mod availability;
+mod avoidance;
 mod certificates;
 mod client;
 mod isolation;
@@ -42,6 +43,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("no request fails during updates, a drain and a scale-down", availability::service_changes_fail_no_request),
     ("no request fails during an election or without managers", availability::control_plane_failures_fail_no_request),
     ("no request fails during an upgrade, and a killed process returns", availability::process_is_replaced),
+    ("routes, the mesh, VIPs and DNS avoid a broken data path", avoidance::traffic_avoids_a_broken_data_path),
     ("GET survives a killed task and a silent host", availability::get_survives_lost_tasks),
 ];
 

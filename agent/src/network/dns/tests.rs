@@ -84,7 +84,7 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfi
 
 fn tables_of(member: &MemberConfig) -> Tables {
     let mut zones = Zones::new();
-    refresh_zones(&mut zones, &member.view);
+    refresh_zones(&mut zones, &member.view, &AvoidedPeers::default());
     tables(member, &zones, &BTreeMap::new())
 }
 
@@ -199,6 +199,6 @@ fn a_guest_takes_no_name_of_another_service() {
             .services
             .insert(service, Arc::new(NetworkService { service, name: "shop_web".into(), vips: vips.clone(), is_guest: true, ..other }));
     });
-    let entries = BTreeMap::from_iter(zone(&with_guest).entries());
+    let entries = BTreeMap::from_iter(zone(&with_guest, &AvoidedPeers::default()).entries());
     assert_eq!((&entries["shop_web"], &entries["www"]), (&vips, &vec![address("10.0.1.11")]));
 }

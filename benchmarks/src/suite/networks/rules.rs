@@ -19,19 +19,25 @@ const CHANGES_QUICK: usize = 10;
 const CHANGE_MAX: Duration = Duration::from_millis(10);
 
 /// A data plane in an isolated network namespace, which is removed on drop.
-struct IsolatedDataplane {
-    name: String,
-    plane: Dataplane,
+pub(super) struct IsolatedDataplane {
+    pub(super) name: String,
+    pub(super) plane: Dataplane,
 }
 
 impl IsolatedDataplane {
-    fn new() -> Result<Self> {
-        let name = format!("bench-rules-{}", std::process::id());
+    pub(super) fn new(label: &str) -> Result<Self> {
+        let name = format!("bench-{label}-{}", std::process::id());
         let (host, _) = Netns::ensure(&name)?;
         // No network is encrypted here.
         let none = std::path::PathBuf::new;
         let userspace_tunnel = UserspaceTunnel { program: none(), args: vec![], socket: none(), log: none() };
         Ok(Self { plane: Dataplane::new(Prefix::of(&name), host, userspace_tunnel), name })
+    }
+
+    pub(super) fn ensure(&mut self, desired: &DesiredState) -> Result<()> {
+        let errors = self.plane.ensure(desired).errors;
+        ensure!(errors.is_empty(), "{errors:?}");
+        Ok(())
     }
 }
 
@@ -47,9 +53,8 @@ impl Drop for IsolatedDataplane {
 }
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
-    let mut host = IsolatedDataplane::new()?;
-    let first = host.plane.ensure(&desired(false)?);
-    ensure!(first.errors.is_empty(), "{:?}", first.errors);
+    let mut host = IsolatedDataplane::new("rules")?;
+    host.ensure(&desired(false)?)?;
     let states = [desired(true)?, desired(false)?];
     let mut took = Vec::new();
     let before = ResourceUsage::of(std::process::id())?;
@@ -88,6 +93,7 @@ fn desired(without: bool) -> Result<DesiredState> {
         encrypted: false,
         local: BTreeSet::new(),
         transit: Default::default(),
+        stale_flows: Default::default(),
         remote: (0..SERVICES).flat_map(tasks).map(|task| (task, 2)).collect(),
         services: (0..SERVICES).map(|service| (address(1000 + service), behind(service))).collect(),
     };

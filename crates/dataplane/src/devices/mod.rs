@@ -5,6 +5,7 @@ pub(crate) mod entry_text;
 pub(crate) mod fwmark_rules;
 pub(crate) mod kernel;
 pub(crate) mod netns;
+pub(crate) mod network_namespace;
 pub(crate) mod reply_routes;
 pub(crate) mod routes;
 pub(crate) mod veth;

@@ -1,7 +1,8 @@
 //! Counts connections and deletes stale conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
 //! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses its source port this is forever, even
-//! after the backend is removed. Likewise, a flow that started without a backend stays untranslated after one appears.
+//! after the backend is removed. An unanswered SYN is tracked for two minutes, and captures the next connection from its source port.
+//! Likewise, a flow that started without a backend stays untranslated after one appears.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -9,9 +10,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use ipnet::IpNet;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
-use crate::desired::{Family, Mesh, Network, Protocol};
+use crate::desired::{Family, Mesh, Network, Protocol, StaleFlows};
 use crate::error::Error;
-use crate::netlink::messages;
+use crate::netlink::{attributes, messages};
 
 /// `NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET` and the same for `IPCTNL_MSG_CT_DELETE`
 /// (linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h).
@@ -25,6 +26,8 @@ const NLMSG_DONE: u16 = 3;
 const HEADERS: usize = 20;
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
+const IPS_SEEN_REPLY: u8 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
@@ -37,8 +40,6 @@ const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 /// The source and destination attributes.
 const CTA_IP_V4: (u16, u16) = (1, 2);
 const CTA_IP_V6: (u16, u16) = (3, 4);
-/// `NLA_TYPE_MASK`.
-const KIND: u16 = 0x3fff;
 
 struct Flow {
     /// The raw `CTA_TUPLE_ORIG` attribute, which identifies the flow.
@@ -51,6 +52,7 @@ struct Flow {
     reply_source: IpAddr,
     /// Whether the flow is a TCP connection that the server has accepted and neither side has closed.
     is_open_tcp: bool,
+    has_reply: bool,
 }
 
 pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
@@ -58,9 +60,14 @@ pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usiz
     Ok(flows.iter().filter(|flow| flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)).count())
 }
 
-/// Deletes the DNATed flows whose backend `is_gone`, and returns their number.
-pub(crate) fn purge(family: Family, is_gone: impl Fn(IpAddr) -> bool) -> Result<usize, Error> {
-    delete_matching(family, |flow| flow.destination != flow.reply_source && is_gone(flow.reply_source))
+/// Deletes the DNATed flows whose backend is gone or avoided, and returns their number.
+pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
+    let is_stale = |flow: &Flow| match network.stale_flows_to(flow.reply_source) {
+        Some(StaleFlows::All) => true,
+        Some(StaleFlows::Unconnected) => !flow.has_reply || flow.udp_port.is_some(),
+        None => false,
+    };
+    delete_matching(family, |flow| flow.destination != flow.reply_source && is_stale(flow))
 }
 
 /// Deletes the untranslated UDP flows whose destination now has a backend, and returns their number.
@@ -159,19 +166,6 @@ fn check(body: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Yields each attribute's type, its bytes including the header, and its value.
-fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
-    std::iter::from_fn(move || {
-        let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
-        let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & KIND;
-        let padded = length.next_multiple_of(4).min(bytes.len());
-        let whole = bytes.get(..padded)?;
-        let value = bytes.get(4..length)?;
-        bytes = bytes.get(padded..)?;
-        Some((kind, whole, value))
-    })
-}
-
 fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     let (source_kind, destination_kind) = if family == Family::V4 { CTA_IP_V4 } else { CTA_IP_V6 };
     let find = |bytes, expected| attributes(bytes).find(move |(kind, ..)| *kind == expected);
@@ -197,5 +191,6 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
         .into_iter()
         .try_fold(bytes, |outer, kind| find(outer, kind).map(|(_, _, value)| value));
     let is_open_tcp = matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
-    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp })
+    let has_reply = find(bytes, CTA_STATUS)?.2.last()? & IPS_SEEN_REPLY != 0;
+    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp, has_reply })
 }

@@ -18,8 +18,8 @@ use crate::devices::kernel::{Kernel, has_ipv6};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
 use crate::netfilter::load_balancer::{Table, block};
-use crate::netfilter::nft;
 use crate::netfilter::table_loader::{LoadedTable, load};
+use crate::netfilter::{nft, peer_usage};
 use crate::report::Report;
 
 /// The engine's default names for bridges, as nftables patterns.
@@ -145,7 +145,7 @@ fn table(prefix: Prefix, family: Family, data_port: u16, bridges: &Bridges) -> T
     };
     let engine = ENGINE_BRIDGES.map(str::to_owned);
     let containers = [&engine[..], &bridges.renamed].concat();
-    let mut base = String::new();
+    let mut base = peer_usage::declarations(family, data_port);
     let senders = [vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")], bridges.drop_rules("iifname")];
     block(&mut base, "chain senders", &senders.concat());
     // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass the forward hook.

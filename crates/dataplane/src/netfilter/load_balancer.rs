@@ -367,7 +367,7 @@ fn ranges(network: &Network, family: Family) -> String {
     if let [only] = subnets.as_slice() { only.clone() } else { format!("{{ {} }}", subnets.join(", ")) }
 }
 
-fn type_of(family: Family) -> &'static str {
+pub(super) fn type_of(family: Family) -> &'static str {
     match family {
         Family::V4 => "ipv4_addr",
         Family::V6 => "ipv6_addr",

@@ -7,6 +7,7 @@ pub(crate) mod isolation;
 pub(crate) mod load_balancer;
 pub(crate) mod nf_tables;
 pub(crate) mod nft;
+pub(crate) mod peer_usage;
 pub(crate) mod port_counters;
 pub(crate) mod table_loader;
 pub(crate) mod task_filter;

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Protocol};
-use crate::netlink::{messages, octets};
+use crate::netlink::{attributes, messages, octets};
 
 /// `NFNL_SUBSYS_NFTABLES` (linux/netfilter/nfnetlink.h), the upper byte of the message type.
 const SUBSYSTEM: u16 = 10;
@@ -26,6 +26,7 @@ const NEW_RULE: u16 = SUBSYSTEM << 8 | 6;
 const DELETE_RULE: u16 = SUBSYSTEM << 8 | 8;
 const NEW_SET: u16 = SUBSYSTEM << 8 | 9;
 const NEW_ELEMENTS: u16 = SUBSYSTEM << 8 | 12;
+const GET_ELEMENTS: u16 = SUBSYSTEM << 8 | 13;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM << 8 | 14;
 const GET_GENERATION: u16 = SUBSYSTEM << 8 | 16;
 const NEW_OBJECT: u16 = SUBSYSTEM << 8 | 18;
@@ -89,20 +90,9 @@ pub(crate) fn generation() -> io::Result<u32> {
 pub(crate) fn read_counters(table: &str) -> io::Result<BTreeMap<String, u64>> {
     let socket = open()?;
     let request = Message::new(GET_OBJECT, DUMP, 0, [0; 4]).text(1, table).number(3, COUNTER).finish();
-    socket.send_to(&request, &SocketAddr::new(0, 0), 0)?;
     // A dump repeats an object if the ruleset changes meanwhile, so the key includes the family.
     let mut by_family = BTreeMap::new();
-    'dump: loop {
-        let (responses, _) = socket.recv_from_full()?;
-        check(&responses)?;
-        for (kind, body) in messages(&responses) {
-            if kind == DONE {
-                break 'dump;
-            }
-            let (key, packets) = parse_counter(body).ok_or_else(|| io::Error::other("the kernel sent a malformed counter"))?;
-            by_family.insert(key, packets);
-        }
-    }
+    dump(&socket, &request, |body| parse_counter(body).map(|counter| by_family.extend([counter])))?;
     let mut counters = BTreeMap::new();
     for ((_, name), packets) in by_family {
         *counters.entry(name).or_default() += packets;
@@ -118,16 +108,37 @@ fn parse_counter(body: &[u8]) -> Option<((u8, String), u64)> {
     Some(((*family, name), u64::from_be_bytes(packets.try_into().ok()?)))
 }
 
-fn find_attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    loop {
-        let header = attributes.first_chunk::<4>()?;
-        let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
-        let value = attributes.get(4..length)?;
-        if u16::from_ne_bytes([header[2], header[3]]) & !NESTED == kind {
-            return Some(value);
+/// Returns the elements of a set of addresses.
+pub(super) fn read_addresses(socket: &Socket, family: Family, table: &str, set: &str) -> io::Result<Vec<IpAddr>> {
+    let request = Message::new(GET_ELEMENTS, DUMP, 0, [number_of(family), 0, 0, 0]).text(1, table).text(2, set).finish();
+    let mut addresses = Vec::new();
+    dump(socket, &request, |body| {
+        for (_, _, element) in attributes(find_attribute(body.get(4..)?, 3)?) {
+            let key = find_attribute(find_attribute(element, 1)?, 1)?;
+            addresses.push(<[u8; 4]>::try_from(key).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(key).map(IpAddr::from)).ok()?);
         }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
+        Some(())
+    })?;
+    Ok(addresses)
+}
+
+/// Passes each response to `parse`, which returns `None` for a malformed one.
+fn dump(socket: &Socket, request: &[u8], mut parse: impl FnMut(&[u8]) -> Option<()>) -> io::Result<()> {
+    socket.send_to(request, &SocketAddr::new(0, 0), 0)?;
+    loop {
+        let (responses, _) = socket.recv_from_full()?;
+        check(&responses)?;
+        for (kind, body) in messages(&responses) {
+            if kind == DONE {
+                return Ok(());
+            }
+            parse(body).ok_or_else(|| io::Error::other("the kernel sent a malformed object"))?;
+        }
     }
+}
+
+fn find_attribute(bytes: &[u8], expected: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(kind, ..)| *kind == expected).map(|(_, _, value)| value)
 }
 
 /// A round-robin DNAT rule.
@@ -356,7 +367,7 @@ impl Message {
     }
 }
 
-fn open() -> io::Result<Socket> {
+pub(super) fn open() -> io::Result<Socket> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     Ok(socket)

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use crate::desired::Protocol;
 use crate::error::Error;
 use crate::netfilter::load_balancer::{Frontend, Table};
-use crate::netfilter::{conntrack, nf_tables, nft};
+use crate::netfilter::{conntrack, nf_tables, nft, peer_usage};
 use crate::report::Report;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl LoadedTable {
 pub(crate) fn load(tables: Vec<(Table, Option<LoadedTable>)>, is_shared: bool, report: &mut Report) -> Result<Vec<LoadedTable>, Error> {
     let read = || nf_tables::generation().map_err(|source| Error::Run { program: "nftables over netlink", source });
     let mut generation = read()?;
-    let listing = |table: &Table| nft::list(table.family, &table.name);
+    let listing = |table: &Table| nft::list(table.family, &table.name).map(|listing| listing.map(peer_usage::without_set));
     let mut checked = Vec::new();
     // Check all tables first, because each change advances the generation.
     for (table, before) in tables {

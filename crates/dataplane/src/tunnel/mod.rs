@@ -24,6 +24,8 @@ use crate::devices::kernel::{Kernel, ensure_settings};
 use crate::devices::netns::Netns;
 use crate::error::{Error, chain};
 use crate::names::{Prefix, TUNNEL, TUNNEL_BITS, VXLAN, tunnel_address};
+use crate::netfilter::peer_usage::tunnel_table;
+use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::report::Report;
 use identity::TunnelIdentity;
 use in_kernel::KernelTunnel;
@@ -33,6 +35,7 @@ pub(crate) struct Tunnel {
     namespace: Netns,
     backend: Backend,
     identity: TunnelIdentity,
+    table: Option<LoadedTable>,
 }
 
 #[derive(Debug)]
@@ -65,7 +68,8 @@ impl Tunnel {
         namespace.enter(|| ensure_settings(SETTINGS, report))?;
         let identity = TunnelIdentity::of(desired, config);
         let id = namespace.id()?;
-        let old = old.filter(|old| old.identity == identity && old.namespace.id().is_ok_and(|old| old == id));
+        let mut old = old.filter(|old| old.identity == identity && old.namespace.id().is_ok_and(|old| old == id));
+        let loaded = old.as_mut().and_then(|old| old.table.take());
         let backend = match Backend::find(&namespace, old.map(|old| old.backend), &identity, userspace_tunnel)? {
             Some(backend) => backend,
             None => {
@@ -73,7 +77,8 @@ impl Tunnel {
                 Backend::start(host, &namespace, &prefix.tunnel(), &identity, config.mtu, userspace_tunnel)?
             }
         };
-        let mut tunnel = Self { namespace, backend, identity };
+        let table = namespace.enter(|| load(vec![(tunnel_table(prefix, desired.data_port), loaded)], false, report))?.pop();
+        let mut tunnel = Self { namespace, backend, identity, table };
         if ensure_device(&tunnel.namespace, desired.node, config.mtu)? > 0 {
             report.record_replacement(format_args!("device {TUNNEL}"));
         }

@@ -71,7 +71,7 @@ fn vtep(node: u16) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, u8::try_from(node).expect("a small number"))
 }
 
-fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
+pub(crate) fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
     let mut desired = desired(node, &[(1, ONE), (2, TWO)], &[]);
     let network = desired.networks.get_mut(NET).expect("the network");
     (network.encrypted, network.mtu) = (true, 1370);

@@ -8,6 +8,7 @@ mod ipv6;
 mod isolation;
 mod overlay;
 mod protocols;
+mod reachability;
 mod task_filter;
 mod testbed;
 mod transit;

@@ -160,6 +160,7 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
         encrypted: false,
         local: tasks.iter().filter(|(on, _)| *on == node).map(|(_, task)| IpAddr::V4(*task)).collect(),
         transit: Default::default(),
+        stale_flows: Default::default(),
         remote: tasks.iter().filter(|(on, _)| *on != node).map(|(on, task)| (IpAddr::V4(*task), *on)).collect(),
         services: services
             .iter()

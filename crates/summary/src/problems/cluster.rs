@@ -86,6 +86,7 @@ fn describe(inputs: &Inputs<'_>, finding: &Finding, mut nodes: Vec<&Node>) -> Pr
         "engine" | "certificate" | "proxy" | "firewall" | "manager" => format!("The {check} needs attention on {subject}"),
         "manager-path" => format!("{subject} cannot reach a manager"),
         "vxlan-path" | "wireguard-path" => format!("{subject} cannot reach other nodes"),
+        "avoided-nodes" => format!("{subject} {verb} routing around other nodes"),
         "published-port" => format!("{subject} cannot reach a published port"),
         "networks" | "address" | "mtu" | "nft" | "vxlan" | "conntrack" => format!("The network needs attention on {subject}"),
         _ => format!("{subject} {verb} reporting a problem"),

@@ -1,0 +1,131 @@
+//! Names the nodes that the data plane probes, and applies its verdicts to DNS and to the proxy. Does no I/O.
+
+use super::plan::index;
+use std::{collections::BTreeMap, sync::Arc};
+use swarm_dataplane::{AvoidedPaths, DataPath, ProbeTarget, Reachability, transit_id};
+use swarm_protocol::{
+    DataPathNode, NetworkView,
+    proxy::{ProxyConfig, Readiness, RoutedTask},
+};
+use swarm_types::NodeId;
+
+/// The avoided paths, by node and by whether they are encrypted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AvoidedPeers(BTreeMap<(NodeId, bool), AvoidedPeer>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AvoidedPeer {
+    pub(crate) peer: DataPathNode,
+    pub(crate) is_encrypted: bool,
+    pub(crate) reachability: Reachability,
+}
+
+impl AvoidedPeers {
+    pub(super) fn new(view: &NetworkView, paths: &AvoidedPaths) -> Self {
+        let candidates = view.nodes.values().flat_map(|peer| [(*peer, false), (*peer, true)]);
+        let avoided = candidates.filter_map(|(peer, is_encrypted)| {
+            let reachability = *paths.get(&DataPath { node: index(&peer)?, is_encrypted })?;
+            Some(((peer.node, is_encrypted), AvoidedPeer { peer, is_encrypted, reachability }))
+        });
+        Self(avoided.collect())
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &AvoidedPeer> {
+        self.0.values()
+    }
+
+    /// Returns those that `other` lacks.
+    pub(super) fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a AvoidedPeer> {
+        self.0.iter().filter(|(key, _)| !other.0.contains_key(key)).map(|(_, avoided)| avoided)
+    }
+
+    pub(super) fn reachability(&self, node: NodeId, is_encrypted: bool) -> Reachability {
+        self.0.get(&(node, is_encrypted)).map(|avoided| avoided.reachability).unwrap_or_default()
+    }
+
+    /// Takes the avoided tasks out of service, unless their service has no better one.
+    pub(super) fn apply_to_proxy(&self, config: &mut ProxyConfig) {
+        if self.0.is_empty() {
+            return;
+        }
+        let tasks = config.tasks.clone();
+        let in_service = || tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
+        let of_task = |task: &RoutedTask| self.reachability(task.node, task.is_encrypted);
+        let mut best = BTreeMap::new();
+        for (_, task) in in_service() {
+            let best = best.entry(task.service).or_insert(Reachability::Unreachable);
+            *best = of_task(task).min(*best);
+        }
+        for (id, task) in in_service().filter(|(_, task)| of_task(task) > best[&task.service]) {
+            config.tasks.insert(*id, Arc::new(RoutedTask { readiness: Readiness::OutOfService, ..RoutedTask::clone(task) }));
+        }
+    }
+}
+
+/// Returns the nodes with a task on a network of this node. Tasks that are out of service count, because tracked flows may lead to them.
+pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarget> {
+    // By path and network: whether the node has a task in service there.
+    let mut shared = BTreeMap::<(NodeId, bool), BTreeMap<&str, bool>>::new();
+    let mut add = |path, network, in_service| *shared.entry(path).or_default().entry(network).or_default() |= in_service;
+    for (id, table) in &view.tables {
+        for endpoint in table.endpoints.values() {
+            add((endpoint.node, table.network.encrypted), id.as_str(), endpoint.in_service);
+        }
+    }
+    for task in view.proxy.tasks.values() {
+        add((task.node, task.is_encrypted), transit_id(task.is_encrypted), task.readiness == Readiness::InService);
+    }
+    let ingress = view.tables.values().map(|table| &table.network).find(|network| network.ingress);
+    let targets = shared.into_iter().filter_map(|((node, is_encrypted), networks)| {
+        // Every node has the ingress network. It may lack the network of a task that is not in service.
+        let ingress = ingress.filter(|ingress| ingress.encrypted == is_encrypted).map(|ingress| ingress.id.as_str());
+        let mut others = Vec::from_iter(networks.keys().copied().filter(|id| Some(*id) != ingress));
+        others.sort_by_key(|id| !networks[id]);
+        let has_backends = networks.values().any(|in_service| *in_service);
+        let networks = ingress.into_iter().chain(others).map(str::to_owned).collect();
+        Some((DataPath { node: index(view.nodes.get(&node)?)?, is_encrypted }, ProbeTarget { networks, has_backends }))
+    });
+    targets.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_types::{NetworkId, ServiceId, TaskId};
+
+    /// Takes the node, the service and the encryption of each routed task.
+    fn view(tasks: &[(u8, u8, bool)]) -> NetworkView {
+        let mut view = NetworkView::default();
+        for (number, &(index, service, is_encrypted)) in (1..).zip(tasks) {
+            let node = NodeId::from_random([index; 16]);
+            let peer = DataPathNode { node, index: index.into(), vtep: [192, 0, 2, index].into(), tunnel: None, runs_proxy: true };
+            Arc::make_mut(&mut view.nodes).insert(node, peer);
+            let task = RoutedTask {
+                service: ServiceId::from_random([service; 16]),
+                node,
+                network: NetworkId::from_random([service; 16]),
+                address: [10, 0, 1, number].into(),
+                is_encrypted,
+                ports: [80].into(),
+                readiness: Readiness::InService,
+            };
+            view.proxy.tasks.insert(TaskId::from_random([number; 16]), Arc::new(task));
+        }
+        view
+    }
+
+    #[test]
+    fn the_proxy_keeps_a_last_task_and_those_on_another_transport() {
+        let mut view = view(&[(2, 1, false), (3, 1, false), (2, 2, false), (2, 3, true), (3, 3, true)]);
+        let avoided = AvoidedPeers::new(&view, &[(DataPath { node: 2, is_encrypted: false }, Reachability::Unreachable)].into());
+        avoided.apply_to_proxy(&mut view.proxy);
+        let removed = view.proxy.tasks.values().filter(|task| task.readiness != Readiness::InService);
+        assert_eq!(Vec::from_iter(removed.map(|task| task.address.octets()[3])), [1]);
+    }
+
+    #[test]
+    fn a_proxy_without_a_shared_network_probes_on_the_transit_network() {
+        let target = ProbeTarget { networks: vec![transit_id(true).into()], has_backends: true };
+        assert_eq!(probe_targets(&view(&[(2, 1, true)])), [(DataPath { node: 2, is_encrypted: true }, target)].into());
+    }
+}
