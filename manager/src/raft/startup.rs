@@ -2,7 +2,7 @@
 
 use super::{
     OpenError, Raft, RaftNode, Tuning, TypeConfig,
-    election::{self, clock_check, leadership::watch_leadership, leadership_transfer},
+    election::{self, clock_check, leadership::watch_leadership, leadership_transfer, quorum_check},
     replication::{
         network::Network,
         pipeline::{Pipeline, PipelinedLog},
@@ -87,31 +87,17 @@ impl RaftNode {
         };
         let publisher = machine.publisher();
         let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
-        let config = Config {
-            cluster_name: "swarm".into(),
-            heartbeat_interval: tuning.heartbeat_ms,
-            election_timeout_min: tuning.election_ms.start,
-            election_timeout_max: tuning.election_ms.end,
-            install_snapshot_timeout: 5_000,
-            // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
-            snapshot_policy: if tuning.snapshot_interval == 0 {
-                SnapshotPolicy::Never
-            } else {
-                SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval)
-            },
-            max_in_snapshot_log_to_keep: if tuning.entries_for_slow_followers == 0 { u64::MAX } else { tuning.entries_for_slow_followers },
-            // The log then keeps at most twice this many entries before the snapshot.
-            purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
-            max_payload_entries: 64,
-            replication_lag_threshold: CATCH_UP_LAG_MAX,
-            // The `elections` module has its own timer.
-            enable_elect: false,
-            ..Config::default()
-        };
-        let config = config.validate().map_err(|e| OpenError::Raft(e.to_string()))?;
+        let config = build_config(tuning)?;
         let pipeline = Pipeline::new(Duration::from_millis(tuning.heartbeat_ms));
         let vote_requests = election::VoteRequests::default();
-        let network = Network { raft_id, peers: Arc::clone(&peers), pipeline: Arc::clone(&pipeline), vote_requests: vote_requests.clone() };
+        let is_paused = Arc::default();
+        let network = Network {
+            raft_id,
+            peers: Arc::clone(&peers),
+            pipeline: Arc::clone(&pipeline),
+            vote_requests: vote_requests.clone(),
+            is_paused: Arc::clone(&is_paused),
+        };
         let log = PipelinedLog::new(log, Arc::clone(&snapshots), Arc::clone(&pipeline), raft_id);
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
         let removal_hint = Arc::new(Notify::new());
@@ -148,10 +134,36 @@ impl RaftNode {
         };
         node.loops.spawn("log compaction", compaction::run(node.clone(), tuning.clone(), changes_since_snapshot));
         node.loops.spawn("elections", election::run(node.clone(), tuning.election_ms.clone(), vote_requests));
+        node.loops.spawn("quorum check", quorum_check::run(node.clone(), is_paused));
         node.loops.spawn("disk space", leadership_transfer::run(node.clone()));
         node.loops.spawn("clock comparison", clock_check::compare_clocks(node.clone(), clock_fault_tx));
         Ok(node)
     }
+}
+
+fn build_config(tuning: &Tuning) -> Result<Config, OpenError> {
+    let config = Config {
+        cluster_name: "swarm".into(),
+        heartbeat_interval: tuning.heartbeat_ms,
+        election_timeout_min: tuning.election_ms.start,
+        election_timeout_max: tuning.election_ms.end,
+        install_snapshot_timeout: 5_000,
+        // openraft cannot change these limits while it runs, so `compaction` applies those of the cluster spec.
+        snapshot_policy: if tuning.snapshot_interval == 0 {
+            SnapshotPolicy::Never
+        } else {
+            SnapshotPolicy::LogsSinceLast(tuning.snapshot_interval)
+        },
+        max_in_snapshot_log_to_keep: if tuning.entries_for_slow_followers == 0 { u64::MAX } else { tuning.entries_for_slow_followers },
+        // The log then keeps at most twice this many entries before the snapshot.
+        purge_batch_size: tuning.entries_for_slow_followers.clamp(1, 2_000),
+        max_payload_entries: 64,
+        replication_lag_threshold: CATCH_UP_LAG_MAX,
+        // The `elections` module has its own timer.
+        enable_elect: false,
+        ..Config::default()
+    };
+    config.validate().map_err(|e| OpenError::Raft(e.to_string()))
 }
 
 /// Loads the newest usable snapshot unless `intact` holds it, and checks that the log continues it.

@@ -12,6 +12,7 @@
 pub(super) mod clock_check;
 pub(super) mod leadership;
 pub(super) mod leadership_transfer;
+pub(super) mod quorum_check;
 
 use super::RaftNode;
 use openraft::{

@@ -21,7 +21,10 @@ use openraft::{
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     future::Future,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use swarm_protocol::paths;
@@ -39,6 +42,8 @@ pub struct Network {
     pub peers: Arc<Peers>,
     pub pipeline: Arc<Pipeline>,
     pub(crate) vote_requests: VoteRequests,
+    /// Set while this leader reaches no quorum. It then sends no appends.
+    pub(crate) is_paused: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -53,6 +58,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peers,
             pipeline: Arc::downgrade(&self.pipeline),
             vote_requests: self.vote_requests.clone(),
+            is_paused: Arc::clone(&self.is_paused),
             replicates: false,
         };
         self.pipeline.add_follower(target, client.clone());
@@ -69,6 +75,7 @@ pub struct PeerClient {
     peers: Arc<Peers>,
     pipeline: Weak<Pipeline>,
     vote_requests: VoteRequests,
+    is_paused: Arc<AtomicBool>,
     /// Whether this client has sent entries. openraft also creates clients that only confirm a read.
     replicates: bool,
 }
@@ -220,6 +227,9 @@ impl RaftNetwork<TypeConfig> for PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<RaftError<u64>>> {
+        if self.is_paused.load(Ordering::Relaxed) {
+            return Err(RPCError::Unreachable(Unreachable::new(&std::io::Error::other("this leader reaches no quorum"))));
+        }
         let vote = rpc.vote;
         // Replication messages also serve as heartbeats, so they time out after one heartbeat interval and are resent.
         let timeout = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };

@@ -58,7 +58,13 @@ fn large_entry(index: u64) -> Entry<TypeConfig> {
 async fn slow_large_entries_are_sent_once_while_heartbeats_continue() {
     let follower = Arc::new(BusyFollower::default());
     let peers = Arc::new(Peers::with_transport(Arc::clone(&follower) as Arc<_>));
-    let mut network = Network { raft_id: 1, peers, pipeline: Pipeline::new(HEARTBEAT), vote_requests: VoteRequests::default() };
+    let mut network = Network {
+        raft_id: 1,
+        peers,
+        pipeline: Pipeline::new(HEARTBEAT),
+        vote_requests: VoteRequests::default(),
+        is_paused: Arc::default(),
+    };
     let mut client = network.new_client(2, &Member::default()).await;
     let entry = large_entry(5);
     // Imitates openraft, which times out after one heartbeat interval and resends unacknowledged entries.
