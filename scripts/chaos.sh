@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds, then injects random faults into five hosts under write load. usage: chaos.sh [MINUTES [SEED]]
+# Builds, then injects random faults into a cluster under write load. usage: chaos.sh [MINUTES [SEED [MANAGERS]]]
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -7,4 +7,4 @@ cargo build --workspace --locked
 as_root=
 [ "$(id -u)" -eq 0 ] || as_root="sudo --preserve-env"
 $as_root target/debug/testbed clean
-exec $as_root target/debug/chaos --minutes "${1:-15}" ${2:+--seed "$2"}
+exec $as_root target/debug/chaos --minutes "${1:-15}" ${2:+--seed "$2"} ${3:+--managers "$3"}

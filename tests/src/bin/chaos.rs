@@ -5,12 +5,15 @@ use clap::Parser;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use swarm_tests::chaos;
 
-/// Breaks processes, links, disks and clocks of five hosts at random, heals them and checks that nothing was lost.
+/// Breaks processes, links, disks and clocks of a cluster at random, heals them and checks that nothing was lost.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How long to inject faults.
     #[arg(long, default_value_t = 15.0)]
     minutes: f64,
+    /// The number of managers. The cluster also has two workers.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=7))]
+    managers: u8,
     /// Chooses the faults. The default is the current time. The seed is printed.
     #[arg(long)]
     seed: Option<u64>,
@@ -24,7 +27,7 @@ fn main() -> Result<()> {
     };
     println!("seed {seed}");
     let span = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes is not a valid duration")?;
-    chaos::run(span, seed, |what| println!("{what}")).with_context(|| format!("seed {seed}"))?;
+    chaos::run(arguments.managers, span, seed, |what| println!("{what}")).with_context(|| format!("seed {seed}"))?;
     println!("every acknowledged write is there, and the containers are as desired");
     Ok(())
 }

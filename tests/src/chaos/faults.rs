@@ -3,7 +3,7 @@
 use anyhow::Result;
 use nix::sys::signal::Signal;
 use std::{fmt, ops::RangeInclusive, time::Duration};
-use swarm_testkit::{Cluster, Process};
+use swarm_testkit::{Cluster, Host, Process};
 
 /// SplitMix64. Its output depends only on the seed, not on the version of a library.
 #[derive(Debug)]
@@ -46,6 +46,10 @@ pub(super) enum FaultKind {
     ManagerStopped,
     /// The host is disconnected from the switch.
     Partition,
+    /// The frames from the host to all other hosts are lost.
+    CannotSend,
+    /// The frames from all other hosts to the host are lost.
+    CannotReceive,
     /// SIGTERM to the agent, as in an upgrade. The agent is restarted when the fault ends.
     AgentTerminated,
     /// SIGTERM to the manager. The agent restarts it.
@@ -68,25 +72,33 @@ const CLOCK_OFFSETS: [i64; 5] = [-2 * HOUR, 2 * HOUR, 80 * DAY, 365 * DAY, -50 *
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fault {
-    host: u8,
-    kind: FaultKind,
+    pub(super) host: u8,
+    pub(super) kind: FaultKind,
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.kind {
+        write!(f, "h{}: {}", self.host, self.kind)
+    }
+}
+
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self {
             FaultKind::ManagerKilled => "manager killed",
             FaultKind::AgentKilled => "agent killed",
             FaultKind::BothKilled => "agent and manager killed",
             FaultKind::ManagerStopped => "manager stopped",
             FaultKind::Partition => "cut off",
+            FaultKind::CannotSend => "cannot send",
+            FaultKind::CannotReceive => "cannot receive",
             FaultKind::AgentTerminated => "agent terminated",
             FaultKind::ManagerTerminated => "manager terminated",
             FaultKind::DiskFull => "disk full",
             FaultKind::DiskSlow(delay) => &format!("syncs take {delay:?}"),
             FaultKind::ClockWrong(seconds) => &format!("clock off by {seconds} s"),
         };
-        write!(f, "h{}: {what}", self.host)
+        f.write_str(what)
     }
 }
 
@@ -96,6 +108,7 @@ impl Fault {
         let slow = FaultKind::DiskSlow(rng.duration(130..=2_000));
         let wrong = FaultKind::ClockWrong(rng.choose(&CLOCK_OFFSETS));
         let mut kinds = vec![FaultKind::AgentKilled, FaultKind::AgentTerminated, FaultKind::Partition, FaultKind::DiskFull, slow, wrong];
+        kinds.push(rng.choose(&[FaultKind::CannotSend, FaultKind::CannotReceive]));
         if host <= managers {
             kinds.extend(MANAGER_FAULTS);
         }
@@ -122,6 +135,7 @@ impl Fault {
                 }
             }
             FaultKind::Partition => cluster.host(self.host).disconnect()?,
+            FaultKind::CannotSend | FaultKind::CannotReceive => self.change_links(cluster, Host::block_to)?,
             FaultKind::AgentTerminated => agent.stop()?,
             FaultKind::ManagerTerminated => manager.map_or(Ok(()), |manager| manager.signal(Signal::SIGTERM))?,
             // `cat` fails when the disk is full.
@@ -140,10 +154,18 @@ impl Fault {
             // The agent may have killed the unresponsive manager.
             FaultKind::ManagerStopped => stopped.filter(Process::alive).map_or(Ok(()), |manager| manager.signal(Signal::SIGCONT)),
             FaultKind::Partition => cluster.host(self.host).reconnect(),
+            FaultKind::CannotSend | FaultKind::CannotReceive => self.change_links(cluster, Host::unblock_to),
             FaultKind::DiskFull => self.in_state_dir(cluster, "rm filler"),
             FaultKind::DiskSlow(_) => cluster.faults(self.host).set_sync_delay(Duration::ZERO),
             FaultKind::ClockWrong(_) => cluster.faults(self.host).set_clock_offset(0),
         }
+    }
+
+    /// Calls `change` with the sender and the receiver of each link of a one-way partition.
+    fn change_links(self, cluster: &Cluster, change: fn(&Host, &Host) -> Result<()>) -> Result<()> {
+        let host = cluster.host(self.host);
+        let mut others = cluster.testbed().hosts().iter().filter(|other| other.number() != self.host);
+        others.try_for_each(|other| if self.kind == FaultKind::CannotSend { change(host, other) } else { change(other, host) })
     }
 
     fn in_state_dir(self, cluster: &Cluster, script: &str) -> Result<()> {

@@ -1,15 +1,17 @@
-//! Injects random process, link, disk and clock faults into five hosts while clients write and a service runs. Between the
-//! faults it deletes state directories, forces new clusters and restores backups.
+//! Injects random process, link, disk and clock faults into a cluster while clients write and a service runs. Between the
+//! faults it breaks single paths, deletes state directories, forces new clusters and restores backups.
 //!
-//! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run.
+//! After all faults are undone, every manager must have every acknowledged write, and exactly the desired containers must run. The
+//! VIP and the mesh port of each host must lead to all hosts.
 
 mod faults;
+mod paths;
 mod recoveries;
 mod slots;
 mod writer;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
     ops::RangeInclusive,
@@ -22,13 +24,12 @@ use swarm_testkit::{AgentOptions, Cluster, Request, SLEEP, Testbed};
 use crate::task_containers;
 use faults::Fault;
 pub use faults::SeededRng;
+use paths::PathFault;
 use recoveries::Recovery;
 use writer::WriteRecorder;
 
-/// The first hosts are the managers.
-const MANAGERS: u8 = 3;
+/// The last hosts are the workers.
 const WORKERS: u8 = 2;
-const HOSTS: u8 = MANAGERS + WORKERS;
 const REPLICAS: usize = 10;
 const SERVICE: &str = "chaos";
 /// Long enough for the samples of a slot to show a successor that starts too early.
@@ -40,10 +41,12 @@ const FAULT_DURATION_MS: RangeInclusive<u64> = 1_000..=10_000;
 const PAUSE_MS: RangeInclusive<u64> = 500..=4_000;
 /// A recovery follows this many rounds of faults.
 const ROUNDS_PER_RECOVERY: usize = 5;
+/// A broken path follows this many rounds of faults.
+const ROUNDS_PER_PATH_FAULT: usize = 2;
 
 /// Injects faults for `duration`, then checks that the cluster recovers and has lost nothing. `progress` receives status lines.
-pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
-    let cluster = form_cluster(duration)?;
+pub fn run(managers: u8, duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()> {
+    let cluster = form_cluster(managers, duration)?;
     let spec = json!({
         "Name": SERVICE,
         "TaskTemplate": {"ContainerSpec": {"Image": SLEEP, "StopGracePeriod": STOP_GRACE_NANOS}},
@@ -51,11 +54,12 @@ pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()>
     });
     cluster.api(1, &Request::post("/services/create", &spec))?.ok()?;
     cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
-    progress(&format!("writing through {MANAGERS} managers until {duration:?} are over"));
+    paths::create_web_service(&cluster)?;
+    progress(&format!("writing through {managers} managers until {duration:?} are over"));
     let stop = AtomicBool::new(false);
     let recorder = WriteRecorder::default();
     let broken = thread::scope(|scope| {
-        for through in 1..=MANAGERS {
+        for through in 1..=managers {
             let cluster = &cluster;
             let recorder = &recorder;
             let stop = &stop;
@@ -80,15 +84,23 @@ pub fn run(duration: Duration, seed: u64, progress: impl Fn(&str)) -> Result<()>
 }
 
 /// Creates hosts that each have their state directory on a separate tmpfs, which a fault can fill.
-fn form_cluster(duration: Duration) -> Result<Cluster> {
-    let testbed = Testbed::up(HOSTS)?;
+fn form_cluster(managers: u8, duration: Duration) -> Result<Cluster> {
+    let testbed = Testbed::up(managers + WORKERS)?;
     // The size is several times the data that the writers add.
-    let disk_mb = 512 + duration.as_secs() / 2;
+    let disk_mb = 512 + duration.as_secs() * u64::from(managers) / 6;
     for host in testbed.hosts() {
         let dir = host.dir().join(AgentOptions::default().name);
         host.sh(&format!("mkdir -p '{0}' && mount -t tmpfs -o mode=700,size={disk_mb}m state '{0}'", dir.display()))?.ok()?;
     }
-    Cluster::with_faults(testbed)?.form(MANAGERS, WORKERS)
+    Cluster::with_faults(testbed)?.form(managers, WORKERS)
+}
+
+fn host_count(cluster: &Cluster) -> u8 {
+    cluster.testbed().hosts().last().map_or(0, |host| host.number())
+}
+
+fn manager_count(cluster: &Cluster) -> u8 {
+    host_count(cluster) - WORKERS
 }
 
 /// Injects faults for `duration` and returns their number. On success all of them have been undone.
@@ -97,12 +109,13 @@ fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration
     let started_at = Instant::now();
     let mut count = 0;
     for round in (1..).take_while(|_| started_at.elapsed() < duration) {
-        // One round in four hits two hosts. Two failed managers cost the quorum, and writes stop until one is back.
-        let mut hosts: Vec<u8> = (1..=HOSTS).collect();
+        // One round in four hits as many hosts as a quorum has. If all are managers, writes stop until one is back.
+        let fault_count = if rng.below(4) == 0 { manager_count(cluster) / 2 + 1 } else { 1 };
+        let mut hosts: Vec<u8> = (1..=host_count(cluster)).collect();
         let mut broken = Vec::new();
-        for _ in 0..=usize::from(rng.below(4) == 0) {
+        for _ in 0..fault_count {
             let index = usize::try_from(rng.below(hosts.len() as u64))?;
-            let fault = Fault::draw(&mut rng, hosts.swap_remove(index), MANAGERS);
+            let fault = Fault::draw(&mut rng, hosts.swap_remove(index), manager_count(cluster));
             progress(&format!("{:>6.1?} {fault}", started_at.elapsed()));
             broken.push((fault, fault.inject(cluster).with_context(|| fault.to_string())?));
         }
@@ -112,8 +125,15 @@ fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration
             fault.undo(cluster, stopped).with_context(|| format!("could not undo {fault}"))?;
         }
         thread::sleep(rng.duration(PAUSE_MS));
+        if round % ROUNDS_PER_PATH_FAULT == 0 {
+            let fault = PathFault::draw(&mut rng, round / ROUNDS_PER_PATH_FAULT, host_count(cluster));
+            progress(&format!("{:>6.1?} {fault}", started_at.elapsed()));
+            let outage = fault.run(cluster, recorder).with_context(|| fault.to_string())?;
+            progress(&format!("{:>6.1?} repaired; requests kept failing for {outage:.1?}", started_at.elapsed()));
+            count += 1;
+        }
         if round % ROUNDS_PER_RECOVERY == 0 {
-            let recovery = Recovery::draw(&mut rng, round / ROUNDS_PER_RECOVERY);
+            let recovery = Recovery::draw(&mut rng, round / ROUNDS_PER_RECOVERY, cluster);
             progress(&format!("{:>6.1?} {recovery}", started_at.elapsed()));
             recovery.run(cluster, recorder).with_context(|| recovery.to_string())?;
             count += 1;
@@ -124,8 +144,8 @@ fn inject_faults(cluster: &Cluster, recorder: &WriteRecorder, duration: Duration
 
 fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -> Result<()> {
     let started_at = Instant::now();
-    cluster.wait_ready(MANAGERS, WORKERS)?;
-    for number in 1..=MANAGERS {
+    cluster.wait_ready(manager_count(cluster), WORKERS)?;
+    for number in 1..=manager_count(cluster) {
         let listed = cluster.until("a response from every manager", RECOVERY_TIMEOUT, || {
             let response = cluster.api(number, &Request::get("/configs"))?;
             ensure!(response.status == 200, "{response}");
@@ -137,14 +157,21 @@ fn check(cluster: &Cluster, acknowledged: &[String], progress: &impl Fn(&str)) -
         ensure!(lost.is_empty(), "manager {number} lacks {} acknowledged writes: {lost:?}", lost.len());
         progress(&format!("manager {number} has all {} acknowledged writes", acknowledged.len()));
     }
-    let tasks = cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
+    let tasks = wait_for_tasks(cluster)?;
     progress(&format!("recovered {:.1?} after the last fault", started_at.elapsed()));
     // Each task runs in the container that the cluster reports, and no other task container runs.
     let known: BTreeSet<&str> = tasks.iter().filter_map(|t| t["Status"]["ContainerStatus"]["ContainerID"].as_str()).collect();
     let mut found = BTreeSet::new();
-    for number in 1..=HOSTS {
+    for number in 1..=host_count(cluster) {
         found.extend(task_containers(cluster.host(number))?.into_keys());
     }
     ensure!(found.iter().map(String::as_str).eq(known.iter().copied()), "containers that run: {found:?}, that should: {known:?}");
-    Ok(())
+    paths::check_all_paths(cluster)
+}
+
+/// Waits until both services run completely, and returns their tasks.
+fn wait_for_tasks(cluster: &Cluster) -> Result<Vec<Value>> {
+    let mut tasks = cluster.wait_running(SERVICE, REPLICAS, RECOVERY_TIMEOUT)?;
+    tasks.extend(cluster.wait_running(paths::WEB_SERVICE, host_count(cluster).into(), RECOVERY_TIMEOUT)?);
+    Ok(tasks)
 }

@@ -1,6 +1,6 @@
 //! Runs the operator's recovery commands on a healthy cluster, and brings it back to its size.
 
-use super::{HOSTS, MANAGERS, RECOVERY_TIMEOUT, SeededRng, WORKERS, writer::WriteRecorder};
+use super::{RECOVERY_TIMEOUT, SeededRng, WORKERS, host_count, manager_count, writer::WriteRecorder};
 use crate::{node_id, swarm_info};
 use anyhow::{Result, ensure};
 use std::{fmt, fs};
@@ -28,9 +28,9 @@ impl fmt::Display for Recovery {
 
 impl Recovery {
     /// The kinds take turns, so that a short run has all of them.
-    pub(super) fn draw(rng: &mut SeededRng, turn: usize) -> Self {
-        let manager = rng.choose(&Vec::from_iter(1..=MANAGERS));
-        [Self::StateDeleted(rng.choose(&Vec::from_iter(1..=HOSTS))), Self::Forced(manager), Self::Restored(manager)][turn % 3]
+    pub(super) fn draw(rng: &mut SeededRng, turn: usize, cluster: &Cluster) -> Self {
+        let manager = rng.choose(&Vec::from_iter(1..=manager_count(cluster)));
+        [Self::StateDeleted(rng.choose(&Vec::from_iter(1..=host_count(cluster)))), Self::Forced(manager), Self::Restored(manager)][turn % 3]
     }
 
     /// A forced cluster and a restore drop later writes by design, so the writers pause for them.
@@ -45,9 +45,9 @@ impl Recovery {
     }
 }
 
-fn wait_until_healthy(cluster: &Cluster) -> Result<()> {
-    cluster.wait_ready(MANAGERS, WORKERS)?;
-    (1..=HOSTS).try_for_each(|host| wait_for_role(cluster, host, host <= MANAGERS))
+pub(super) fn wait_until_healthy(cluster: &Cluster) -> Result<()> {
+    cluster.wait_ready(manager_count(cluster), WORKERS)?;
+    (1..=host_count(cluster)).try_for_each(|host| wait_for_role(cluster, host, host <= manager_count(cluster)))
 }
 
 fn wait_for_role(cluster: &Cluster, host: u8, is_manager: bool) -> Result<()> {
@@ -81,12 +81,12 @@ fn remove_node(cluster: &Cluster, through: u8, node: &str) -> Result<()> {
 
 fn replace_node(cluster: &Cluster, host: u8) -> Result<()> {
     let former = delete_state(cluster, host)?;
-    remove_node(cluster, host % MANAGERS + 1, &former)?;
-    cluster.join(host, if host <= MANAGERS { Role::Manager } else { Role::Worker })
+    remove_node(cluster, host % manager_count(cluster) + 1, &former)?;
+    cluster.join(host, if host <= manager_count(cluster) { Role::Manager } else { Role::Worker })
 }
 
-fn other_managers(host: u8) -> impl Iterator<Item = u8> {
-    (1..=MANAGERS).filter(move |other| *other != host)
+fn other_managers(cluster: &Cluster, host: u8) -> impl Iterator<Item = u8> {
+    (1..=manager_count(cluster)).filter(move |other| *other != host)
 }
 
 fn force_new_cluster(cluster: &Cluster, host: u8) -> Result<()> {
@@ -95,14 +95,14 @@ fn force_new_cluster(cluster: &Cluster, host: u8) -> Result<()> {
     cluster.host(host).disconnect()?;
     cluster.swarm(host, &["init", "--force-new-cluster"])?.ok()?;
     cluster.host(host).reconnect()?;
-    for other in other_managers(host) {
+    for other in other_managers(cluster, host) {
         cluster.until("the end of the old cluster", RECOVERY_TIMEOUT, || {
             cluster.swarm(other, &["reconnect", cluster.host(host).hostname()])?.ok()?;
             ensure!(swarm_info(cluster.agent(other))?["ControlAvailable"] == false, "h{other} is still a manager");
             Ok(())
         })?;
     }
-    for other in other_managers(host) {
+    for other in other_managers(cluster, host) {
         // The disk has no space for the states of many runs.
         let script = format!("cd '{}' && rm -r set-aside-1", cluster.agent(other).state_dir().display());
         cluster.until("the state that was set aside", RECOVERY_TIMEOUT, || cluster.host(other).sh(&script)?.ok())?;
@@ -115,9 +115,9 @@ fn restore_in_place(cluster: &Cluster, host: u8) -> Result<()> {
     let [backup, passphrase] = ["backup", "passphrase"].map(|name| cluster.testbed().dir().join(name).display().to_string());
     fs::write(&passphrase, "passphrase")?;
     cluster.until("a backup", RECOVERY_TIMEOUT, || cluster.swarm(host, &["backup", "--passphrase-file", &passphrase, &backup])?.ok())?;
-    let former: Vec<_> = (1..=MANAGERS).map(|manager| delete_state(cluster, manager)).collect::<Result<_>>()?;
+    let former: Vec<_> = (1..=manager_count(cluster)).map(|manager| delete_state(cluster, manager)).collect::<Result<_>>()?;
     let address = cluster.host(host).ip().to_string();
     cluster.swarm(host, &["restore", "--advertise-addr", &address, "--passphrase-file", &passphrase, &backup])?.ok()?;
     former.iter().try_for_each(|node| remove_node(cluster, host, node))?;
-    other_managers(host).try_for_each(|other| cluster.join(other, Role::Manager))
+    other_managers(cluster, host).try_for_each(|other| cluster.join(other, Role::Manager))
 }

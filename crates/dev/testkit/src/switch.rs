@@ -130,7 +130,9 @@ impl Switch {
     fn update_set(&self, set: &str, from: u8, to: u8, blocked: bool) -> Result<()> {
         let verb = if blocked { "add" } else { "delete" };
         let pair = format!("\"{}\" . \"{}\"", port(from), port(to));
-        self.nft(&format!("{verb} element bridge bed {set} {{ {pair} }}"))
+        let element = format!("element bridge bed {set} {{ {pair} }}");
+        // Faults may overlap, and nft cannot delete a missing element.
+        self.nft(&format!("add {element}\n{verb} {element}"))
     }
 
     fn nft(&self, script: &str) -> Result<()> {
