@@ -56,15 +56,10 @@ impl Client {
 
     async fn operate(&self, connector: &Connector, to: &str, count: usize) {
         match rand::random_range(0..4) {
-            0 => self.create(connector, to, &format!("set-{}-{count}", self.number)).await,
+            0 => create_config(&self.oracle, connector, to, &format!("set-{}-{count}", self.number)).await,
             1 => self.list(connector, to).await,
             _ => self.change(connector, to, count).await,
         }
-    }
-
-    async fn create(&self, connector: &Connector, to: &str, name: &str) {
-        let response = call(connector, to, "POST", "/configs/create", Some(json!({ "Name": name, "Data": "eA==" }))).await;
-        self.oracle.record_create(name, outcome(response.as_ref()));
     }
 
     async fn list(&self, connector: &Connector, to: &str) {
@@ -98,6 +93,11 @@ impl Client {
         let response = call(connector, &to, "POST", &path, Some(spec(number, &key, &value, self.has_networks))).await;
         self.oracle.finish_write(writing, outcome(response.as_ref()));
     }
+}
+
+pub(crate) async fn create_config(oracle: &Oracle, connector: &Connector, to: &str, name: &str) {
+    let response = call(connector, to, "POST", "/configs/create", Some(json!({ "Name": name, "Data": "eA==" }))).await;
+    oracle.record_create(name, outcome(response.as_ref()));
 }
 
 /// Only a client error or a version conflict is final. After any other failure the write may still commit.

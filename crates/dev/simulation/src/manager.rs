@@ -45,6 +45,8 @@ pub(crate) struct RunningManager {
 
 #[derive(Clone)]
 pub(crate) struct ManagerSetup {
+    /// `None` follows the cluster spec.
+    pub(crate) heartbeat_period: Option<Duration>,
     pub(crate) has_autoscaler: bool,
     /// The first value of the setting. The API cannot change it, because the simulated cluster has no CA.
     pub(crate) host_access: Option<bool>,
@@ -95,7 +97,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let store = raft.store();
     let membership = Membership::new(raft.clone());
     let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), node_id(host_index), membership.clone()));
-    let timing = Timing { period: Some(Duration::from_secs(2)) };
+    let timing = Timing { period: setup.heartbeat_period };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
     leader_client.set_dispatcher(dispatcher.clone());
     let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);

@@ -130,7 +130,7 @@ impl Net {
         if refused { Transit::Refused } else { self.transit(from, host_of(to)) }
     }
 
-    fn is_cut(&self, from: &str, to: &str) -> bool {
+    pub(crate) fn is_cut(&self, from: &str, to: &str) -> bool {
         self.with(|n| n.is_cut(from, to))
     }
 

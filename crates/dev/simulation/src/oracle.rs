@@ -92,6 +92,11 @@ impl Oracle {
         });
     }
 
+    /// Returns the last term that had a leader.
+    pub(crate) fn newest_term(&self) -> u64 {
+        self.with(|w| w.leaders.last_key_value().map_or(0, |(term, _)| *term))
+    }
+
     pub(crate) fn record_create(&self, name: &str, outcome: Outcome) {
         self.with(|w| {
             (name, outcome).hash(&mut w.trace);

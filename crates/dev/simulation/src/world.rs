@@ -6,6 +6,7 @@ mod deployments;
 mod devices;
 mod faults;
 mod networks;
+mod partitions;
 pub(crate) mod phases;
 mod rebalance;
 mod schedules;
@@ -46,7 +47,8 @@ use tokio::sync::watch;
 
 /// The virtual time for which each process runs per step.
 const TICK: Duration = Duration::from_millis(10);
-const INITIAL_MANAGERS: usize = 3;
+/// Shorter than the default, so that nodes go down within the fault phase.
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 const CLIENTS: usize = 3;
 /// The bootstrap has a healthy network, but the disks may be slow.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -100,6 +102,8 @@ pub(crate) struct World {
     pub(crate) net: Net,
     pub(crate) oracle: Oracle,
     pub(crate) hosts: Vec<Host>,
+    /// The first hosts start as managers.
+    initial_managers: usize,
     clients: Process,
     clients_stop: Arc<AtomicBool>,
     /// A demoted manager, in every third world.
@@ -130,11 +134,16 @@ impl World {
         let intruder = Intruder { net: net.clone(), is_believed };
         let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
         hosts.iter_mut().for_each(|host| host.manager_setup.has_autoscaler = seed % AUTOSCALER_EVERY == 57);
+        let initial_managers = phases::count_managers(seed);
+        let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
+        hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
+        hosts[0].manager_setup.initial_nodes = Some((1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect());
         let has_gpus = seed % GPUS_EVERY == 100;
         hosts[0].manager_setup.host_access = has_gpus.then_some(true);
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
+            initial_managers,
             rng,
             operator: Operator { nodes: NODES, net: net.clone(), heal, all_active, role_changes, update },
             net,
@@ -155,16 +164,16 @@ impl World {
     }
 
     fn boot_cluster(&mut self) -> Result<(), String> {
-        self.hosts[..INITIAL_MANAGERS].iter_mut().for_each(|host| host.is_member = true);
+        let managers = self.initial_managers;
+        self.hosts[..managers].iter_mut().for_each(|host| host.is_member = true);
         self.hosts.iter().for_each(|host| host.manager_setup.disk.set_sync_time(self.sync_ms_max));
-        for host_index in 0..INITIAL_MANAGERS {
+        for host_index in 0..managers {
             self.boot_manager(host_index);
             let joined = Arc::clone(&self.hosts[host_index].manager_setup.joined);
             self.until(BOOTSTRAP_TIMEOUT, "the initial managers did not join", move |_| *joined.lock().expect("the lock is not poisoned"))?;
         }
         (0..NODES).for_each(|host_index| self.boot_agent(host_index));
-        let knows_all =
-            |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == INITIAL_MANAGERS;
+        let knows_all = |host: &Host| host.agent_setup.persisted.lock().expect("the lock is not poisoned").managers.len() == managers;
         self.until(BOOTSTRAP_TIMEOUT, "not all agents received the manager list", |w| w.hosts.iter().all(knows_all))
     }
 
@@ -459,7 +468,7 @@ impl World {
     fn check_clock_skew(&mut self) -> Result<(), String> {
         let managers = (0..NODES).filter(|host_index| self.hosts[*host_index].is_member).count();
         let host_index = self.rng.below(NODES);
-        if self.hosts[host_index].is_member && managers < INITIAL_MANAGERS {
+        if self.hosts[host_index].is_member && managers < 3 {
             // The other managers would have no quorum.
             return Ok(());
         }
@@ -505,7 +514,6 @@ impl Host {
     fn new(host_index: usize, bug: Option<Bug>, rng: &mut Rng, net: &Net, oracle: &Oracle, addresses: &Addresses, dir: &Path) -> Self {
         let host_dir = dir.join(host_index.to_string());
         std::fs::create_dir_all(&host_dir).expect("a directory");
-        let role = |host_index| if host_index < INITIAL_MANAGERS { Role::Manager } else { Role::Worker };
         let (local_manager, local_manager_rx) = watch::channel(vec![]);
         let lies = (bug == Some(Bug::LyingDisk)).then(|| Rng::new(rng.next()));
         let founder = RemoteManager { node_id: node_id(0), addr: addr(0) };
@@ -519,7 +527,8 @@ impl Host {
             oracle: oracle.clone(),
             bug,
             join: vec![addr(0)],
-            initial_nodes: (host_index == 0).then(|| (1..NODES).chain([intruder::HOST_INDEX]).map(|p| (p, role(p))).collect()),
+            initial_nodes: None,
+            heartbeat_period: Some(HEARTBEAT_PERIOD),
             running: Arc::default(),
             joined: Arc::default(),
             removed: Arc::default(),
@@ -545,7 +554,7 @@ impl Host {
             agent_setup,
             local_manager,
             is_member: false,
-            assigned_role: (0, if host_index < INITIAL_MANAGERS { Role::Manager } else { Role::Worker }),
+            assigned_role: (0, Role::Worker),
             generation: Generation::default(),
             clock_offset: 0,
             stalled_until: Duration::ZERO,

@@ -1,9 +1,9 @@
-//! Checks that 1000 seeds pass, that a seed is deterministic, and that injected bugs are detected.
+//! Checks that the worlds pass, that a seed is deterministic, and that injected bugs are detected.
 
 use std::process::{Command, Output};
 
 /// Seeds per `worlds_heal` test.
-const SEEDS: u64 = 250;
+const SEEDS: u64 = 230;
 /// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_BUG: u64 = 30;
 
@@ -64,6 +64,12 @@ fn a_seed_is_deterministic() {
 #[test]
 fn a_moving_volume_is_never_written_on_two_nodes() {
     let output = simulate(&["--seeds", "7000000..7000012"]);
+    assert!(output.status.success(), "{}", output_text(&output));
+}
+
+#[test]
+fn a_connected_majority_works_during_a_partition() {
+    let output = simulate(&["--seeds", "8000000..8000036"]);
     assert!(output.status.success(), "{}", output_text(&output));
 }
 

@@ -1,11 +1,11 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
-use super::{CLIENTS, World, autoscale, deployments, devices, rebalance, schedules, sidecars, volumes};
+use super::{CLIENTS, World, autoscale, deployments, devices, partitions, rebalance, schedules, sidecars, volumes};
 use crate::{
     bug::Bug,
     client::{self, KEY_PREFIX, KEYS},
 };
-use std::{collections::BTreeSet, path::Path, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeSet, ops::Range, path::Path, sync::atomic::Ordering, time::Duration};
 
 /// The share of worlds that end with a clock skew phase. The fault phase can skew clocks in any world.
 const CLOCK_SKEW_PERCENT: usize = 15;
@@ -15,6 +15,10 @@ const DEPLOYMENT_EVERY: u64 = 11;
 const REBALANCE_EVERY: u64 = 101;
 /// One in this many worlds ends with a job on a schedule.
 const SCHEDULE_EVERY: u64 = 127;
+/// One in this many worlds starts with five managers instead of three.
+const FIVE_MANAGERS_EVERY: u64 = 13;
+/// The lower seeds must detect the injected bugs, and the higher ones move volumes.
+const FIVE_MANAGERS_SEEDS: Range<u64> = 30..volumes::SEEDS.start;
 
 /// The statistics of a passed seed.
 pub(crate) struct Report {
@@ -38,6 +42,15 @@ impl std::fmt::Display for Report {
     }
 }
 
+pub(super) fn count_managers(seed: u64) -> usize {
+    let has_five = if partitions::SEEDS.contains(&seed) {
+        partitions::has_five_managers(seed)
+    } else {
+        FIVE_MANAGERS_SEEDS.contains(&seed) && seed.is_multiple_of(FIVE_MANAGERS_EVERY)
+    };
+    if has_five { 5 } else { 3 }
+}
+
 /// An error contains the violation and the preceding events.
 pub(crate) fn run_world(seed: u64, bug: Option<Bug>, dir: &Path) -> Result<Report, String> {
     let mut world = World::new(seed, bug, dir);
@@ -52,6 +65,10 @@ pub(crate) fn run_world(seed: u64, bug: Option<Bug>, dir: &Path) -> Result<Repor
 }
 
 fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
+    if partitions::SEEDS.contains(&seed) {
+        partitions::check_partition(world, seed)?;
+        return check_histories(world);
+    }
     world.bootstrap()?;
     world.inject_faults()?;
     world.heal()?;
