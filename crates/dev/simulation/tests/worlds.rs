@@ -1,9 +1,9 @@
-//! Checks that the worlds pass, that a seed is deterministic, and that injected bugs are detected.
+//! Checks that 1000 seeds pass, that a seed is deterministic, and that injected bugs are detected.
 
 use std::process::{Command, Output};
 
 /// Seeds per `worlds_heal` test.
-const SEEDS: u64 = 230;
+const SEEDS: u64 = 250;
 /// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_BUG: u64 = 30;
 
