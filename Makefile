@@ -41,7 +41,7 @@ man: ## Write manual pages to target/man and completions to target/completions
 packages: setup ## Write a .deb, an .rpm and a .tar.gz to target/packages
 	@sh scripts/packages.sh
 
-test-packages: packages ## Test the packages on Debian 11 to 13 under systemd, beside firewalld and ufw, and with `swarm host`; needs root, debootstrap, dpkg-dev and systemd-container
+test-packages: $(if $(PACKAGES),setup,packages) ## Test the packages on Debian 11 to 13 under systemd, beside firewalld and ufw, and with `swarm host`; PACKAGES=DIR tests finished ones; needs root, debootstrap, dpkg-dev and systemd-container
 	@sh tests/system/systemd.sh && sh tests/system/firewalls.sh && sh tests/system/hosts.sh
 
 release: ## Set VERSION=1.2.3, date the changelog, write packages and checksums to target/releases, commit and tag

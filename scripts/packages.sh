@@ -9,7 +9,7 @@ umask 022
 glibc=2.28
 out=target/packages
 root=$out/root
-tools=$PWD/target/package-tools
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/package-tools
 PATH=$tools/bin:$PATH
 
 # usage: install_tool NAME VERSION. Optimizing more than the compressor would take longer than the tool ever runs.

@@ -21,6 +21,7 @@ changes=$(git status --porcelain)
 [ ! -e "$out" ] || fail "$out exists; remove it"
 heading="## $version (unreleased)"
 [ "$(grep -m 1 '^## ' CHANGELOG.md)" = "$heading" ] || fail "the first section of CHANGELOG.md must be '$heading'"
+[ -d "tests/golden/${version%.*}" ] || fail "the release has no golden files; run: sh scripts/golden.sh ${version%.*}"
 
 mkdir -p target/releases
 work=$(mktemp -d "$PWD/target/releases/work.XXXXXX")
@@ -37,6 +38,9 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 130' HUP INT TERM
 
+# The worktree reuses the compiled dependencies and the tools of `make packages`. Its own sources are newer than any earlier build.
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
 git worktree add --quiet --detach "$work"
 (
 	cd "$work"
@@ -54,4 +58,5 @@ commit=$(git -C "$work" rev-parse HEAD)
 mv "$work/target/packages" "$out"
 git tag --annotate --message "Swarm $version" "$tag" "$commit"
 git merge --quiet --ff-only "$commit"
-echo "release: $tag is tagged. Publish the files of $out, and run: git push --follow-tags"
+echo "release: $tag is tagged. Test its files with: make test-packages PACKAGES=$out"
+echo "release: Then publish them, and run: git push --follow-tags"

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 [ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/hosts.sh
 . tests/system/hosts_lib.sh
 
-package=$(echo "$PWD"/target/packages/swarm_*.deb)
+package=$(echo "$package_dir"/swarm_*.deb)
 programs=$work/first/usr/bin
 
 swarm() { laptop swarm "$@"; }

@@ -1,8 +1,11 @@
 # Boots Debian with a real systemd in a container. Sourced by the scripts beside it, in the root of the repository.
+#
+# PACKAGES names another directory of packages than that of `make packages`.
 
 # The container gets a control group of version 2, whatever this machine has mounted.
 with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
 group=swarm-systemd-$$
+package_dir=$(realpath -e "${PACKAGES:-target/packages}")
 nspawn=
 root=
 
@@ -24,7 +27,7 @@ boot() {
 	shift
 	[ $# -eq 0 ] || DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$root" --mount-proc \
 		sh -c "apt-get update && apt-get install --yes --no-install-recommends $*" >"$root/apt.log" 2>&1 || fail "$(tail "$root/apt.log")"
-	cp target/packages/* "$root/root/"
+	cp "$package_dir"/* "$root/root/"
 	cp "$(command -v busybox)" "$root/busybox"
 	SYSTEMD_NSPAWN_API_VFS_WRITABLE=1 unshare --mount sh -c "$with_cgroup2 && mkdir /sys/fs/cgroup/$group &&
 		echo 0 >/sys/fs/cgroup/$group/cgroup.procs && exec systemd-nspawn --boot --directory '$root' --private-network --capability=all \
