@@ -4,6 +4,7 @@
 
 mod arrows;
 mod cycles;
+mod formats;
 mod modules;
 mod protocol;
 mod source;
@@ -12,11 +13,13 @@ mod tuples;
 mod words;
 
 use anyhow::{Result, bail, ensure};
+use std::io::Write as _;
 
-const CHECKS: [&str; 6] = ["arrows", "tidy", "cycles", "words", "protocol", "tuples"];
+const CHECKS: [&str; 7] = ["arrows", "tidy", "cycles", "words", "protocol", "tuples", "formats"];
 
 fn main() -> Result<()> {
     match std::env::args().nth(1) {
+        Some(name) if name == "list-formats" => Ok(std::io::stdout().write_all(formats::list(&source::rust_files()?).as_bytes())?),
         Some(name) => run_checks(&[&name]),
         None => run_checks(&CHECKS),
     }
@@ -34,7 +37,8 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "words" => words::check(&files),
             "protocol" => protocol::check(&files),
             "tuples" => tuples::check(&files),
-            _ => bail!("usage: xtask [{}]", CHECKS.join(" | ")),
+            "formats" => formats::check(&files)?,
+            _ => bail!("usage: xtask [{} | list-formats]", CHECKS.join(" | ")),
         });
     }
     ensure!(violations.is_empty(), "{} violations\n{}", violations.len(), violations.join("\n"));
@@ -45,6 +49,6 @@ fn run_checks(names: &[&str]) -> Result<()> {
 mod tests {
     #[test]
     fn the_sources_pass_all_checks() {
-        super::run_checks(&["tidy", "cycles", "words", "protocol", "tuples"]).unwrap();
+        super::run_checks(&["tidy", "cycles", "words", "protocol", "tuples", "formats"]).unwrap();
     }
 }
