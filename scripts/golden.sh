@@ -1,5 +1,6 @@
 #!/bin/sh
 # Records the stored bytes of a release in tests/golden/VERSION, from a cluster of one manager and one worker.
+# It also lists the formats of the release in tests/golden/formats.txt.
 # usage: golden.sh VERSION
 #
 # Run it once per release, after `cargo build --profile test --workspace`. It needs jq. SWARM_BIN_DIR selects another build directory.
@@ -27,11 +28,20 @@ address() { awk -v host="$1" '$1 == host { print $2 }' "$scratch/hosts"; }
 swarm() { DOCKER_HOST=unix://$hosts/h1/run/swarm.sock "$bin/swarm" "$@"; }
 on_worker() { DOCKER_HOST=unix://$hosts/h2/run/swarm.sock "$@"; }
 get() { curl --silent --fail --noproxy '*' --unix-socket "$hosts/h1/swarm/manager.sock" "http://manager/$1" | jq --sort-keys .; }
+list_extensions() {
+	for path in users stacks/shop stacks/shop/history stacks/shop/deployment stacks/shop/source secret-versions config-versions \
+		services/web/history services/nightly/runs volume-uses volume-moves; do
+		get "swarm/$path" | jq --arg path "/swarm/$path" '{($path): .}'
+	done | jq --slurp add
+}
 list() {
+	[ "$1" != extensions ] || { list_extensions; return; }
 	[ "$1" != tasks ] || set -- "tasks?filters=$(jq -rn '{runtime: ["container", "attachment"]} | @uri')"
 	get "$1"
 }
 create() { swarm service create --detach --no-resolve-image "$@"; }
+create_on_manager() { create --constraint node.role==manager "$@"; }
+deploy_shop() { echo "$1" >"$scratch/content" && swarm stack deploy --quiet --resolve-image never --compose-file "$scratch/shop.yml" shop; }
 has_tasks() { get tasks | jq --exit-status "map(select(.Status.State == \"$2\")) | length == $1"; }
 has_snapshot() { ls "$hosts/h1/swarm/manager/snapshots" | grep -v tmp; }
 is_updated() { get services/web | jq --exit-status '.UpdateStatus.State == "completed"'; }
@@ -72,6 +82,49 @@ create --name job --mode replicated-job --entrypoint true swarm-test/busybox:lat
 wait_until has_tasks 2 running
 wait_until has_tasks 1 complete
 
+# The snapshot needs an object of each kind.
+swarm update --api=on --proxy=on --host-access=on
+swarm user create ci --role deployer --stack shop --output "$scratch/ci.tar"
+swarm stack grant shop --image swarm-test/sleep --host shop.localhost --port 8090-8099 --bind /srv/shop:ro
+swarm stack quota shop --replicas 20 --memory 8G --default-memory 64M
+swarm ui --user ci >/dev/null
+cat >"$scratch/shop.yml" <<'END'
+services:
+  migrate:
+    image: swarm-test/sleep:latest
+    deploy: {replicas: 0}
+  app:
+    image: swarm-test/sleep:latest
+    depends_on: [migrate]
+    secrets: [key]
+    configs: [page]
+    stop_grace_period: 1s
+    deploy:
+      labels: {swarm.route: "shop.localhost:80", swarm.reload: CONT, swarm.api: viewer}
+      placement: {constraints: [node.role == worker]}
+      update_config: {monitor: 1s}
+secrets:
+  key: {file: ./content}
+configs:
+  page: {file: ./content}
+END
+deploy_shop first
+deploy_shop second
+create_on_manager --name db --sticky-volumes --mount source=rows,target=/rows swarm-test/sleep:latest
+create --name shipper --sidecar-of db --sidecar-volumes ro swarm-test/sleep:latest
+create_on_manager --name trial --update-monitor 1s swarm-test/sleep:latest
+create --name scaled --constraint node.labels.zone==none --reserve-cpu 0.1 --autoscale min=1,max=3,cpu=70% --shm-size 1m swarm-test/sleep:latest
+create_on_manager --name nightly --schedule '30 2 1 7 *' --timezone Europe/Berlin --entrypoint true swarm-test/busybox:latest
+swarm service run nightly
+swarm service suspend nightly
+wait_until has_tasks 6 running
+swarm service update --detach --no-resolve-image --canary 1 --canary-share 10 --env-add COLOR=green trial
+wait_until has_tasks 7 running
+on_worker docker run --rm --network none --volume archive:/archive --entrypoint touch swarm-test/busybox:latest /archive/file
+swarm volume adopt archive h2
+swarm volume move archive h1
+on_worker docker tag swarm-test/sleep:latest golden:1
+
 # A worker stores the task defaults only if they are set.
 get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {"max-size": "1m"}}' |
 	curl -fsS --unix-socket "$hosts/h1/run/swarm.sock" -H 'Content-Type: application/json' -d @- \
@@ -90,24 +143,32 @@ wait_until has_snapshot
 swarm join-token --rotate --quiet worker >/dev/null
 wait_until swarm node update --label-add disk=ssd h1
 swarm network create --driver overlay --internal --opt encrypted --ipv6 --subnet fd00:92::/64 --subnet 10.92.0.0/24 back
-echo token | swarm secret create token -
+# An entry of this size goes to the value log.
+seq 4000 | swarm secret create token -
 echo welcome | swarm config create banner -
 swarm config rm obsolete
+swarm user create auditor --role viewer --stack shop --output "$scratch/auditor.tar"
+deploy_shop third
+# The entry with these tasks is compressed.
+create --name many --replicas 150 --constraint node.labels.zone==none swarm-test/sleep:latest
+wait_until has_tasks 152 pending
+swarm service rm many
+wait_until has_tasks 2 pending
 create --name monitor --mode global --network front swarm-test/sleep:latest
 create --name failing --restart-condition none --entrypoint false swarm-test/busybox:latest
 swarm service update --detach --no-resolve-image --env-add COLOR=blue web
 wait_until is_updated
 wait_until has_tasks 1 failed
-wait_until has_tasks 4 running
+wait_until has_tasks 9 running
 on_worker docker run --detach --name standalone --network front swarm-test/sleep:latest
 
 # The daemons still run, so the archives hold what a crash would leave. The pause lets the worker flush its records.
 record() {
-	kinds='swarm nodes services tasks networks secrets configs'
+	kinds='swarm nodes services tasks networks secrets configs extensions'
 	for kind in $kinds; do list "$kind" >"$out/api/$kind.json"; done
 	sleep 2
 	tar -czSf "$out/manager.tar.gz" -C "$hosts/h1/swarm/manager" . || return
-	(cd "$hosts/h2/swarm" && tar -czSf "$out/agent.tar.gz" node.json certificates worker network-driver*.json) || return
+	(cd "$hosts/h2/swarm" && tar -czSf "$out/agent.tar.gz" -- *.json tunnel.key certificates worker) || return
 	for kind in $kinds; do list "$kind" | cmp - "$out/api/$kind.json" || return; done
 }
 wait_until record
@@ -117,3 +178,5 @@ date +%s >"$out/recorded-at"
 chmod -R a+rX "$out"
 chown -R --reference=tests "$out"
 mv "$out" "$destination"
+"$bin/xtask" list-formats >tests/golden/formats.txt
+sed -i '/^#/!d' tests/golden/format-changes.txt

@@ -281,4 +281,10 @@ mod tests {
             assert!(!record.advertise_addr.is_empty() && record.config_generation.index > 0);
         }
     }
+
+    #[test]
+    fn golden_records_keep_their_fields() {
+        let reencode = |text: &str| serde_json::to_value(serde_json::from_str::<NodeRecord>(text)?);
+        swarm_testkit::GoldenSet::expect_agent_file(RECORD_FILE, reencode).expect("loads");
+    }
 }

@@ -129,3 +129,18 @@ impl TagTimes {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_tag_times_load() {
+        for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+            let dir = tempfile::tempdir().expect("a directory");
+            golden.unpack("agent", dir.path()).expect("unpacks");
+            let tags = TagTimes::load(dir.path().join("image-tags.json")).tags.into_inner().expect("the lock is not poisoned");
+            assert!(tags.contains_key(&ImageName::parse("golden:1").expect("a name")));
+        }
+    }
+}

@@ -375,4 +375,10 @@ mod tests {
         assert!(isolation.permit_start(task(2), false).await.is_ok());
         assert!(isolation.permit_start(task(3), false).await.is_err());
     }
+
+    #[test]
+    fn golden_restricted_tasks_keep_their_fields() {
+        let reencode = |text: &str| serde_json::to_value(serde_json::from_str::<BTreeMap<TaskId, RestrictedTask>>(text)?);
+        swarm_testkit::GoldenSet::expect_agent_file(FILE, reencode).expect("loads");
+    }
 }

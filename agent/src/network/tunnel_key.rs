@@ -83,4 +83,13 @@ mod tests {
         assert_eq!(file.load().expect("no error"), Some(key));
         assert_eq!(fs::metadata(dir.path().join(FILE)).expect("the file").permissions().mode() & 0o777, 0o600);
     }
+
+    #[test]
+    fn golden_keys_load() {
+        for golden in swarm_testkit::GoldenSet::all().expect("golden sets") {
+            let dir = tempfile::tempdir().expect("a directory");
+            golden.unpack("agent", dir.path()).expect("unpacks");
+            assert!(KeyFile::new(dir.path()).load().expect("loads").is_some());
+        }
+    }
 }

@@ -27,12 +27,15 @@ fn backups_are_restored(cluster: &Cluster) -> Result<()> {
         let dir = host.dir().display();
         let ip = host.ip();
         swarm_stdout(cluster, &format!("restore --passphrase-file '{dir}/passphrase' --advertise-addr {ip} '{dir}/backup'"))?;
+        // The agent's socket would add the host's own networks.
+        let socket = cluster.agent(1).state_dir().join("manager.sock");
         // Nodes and tasks change as soon as the restored cluster runs.
         for kind in ["swarm", "services", "networks", "secrets", "configs"] {
-            // The agent's socket would add the host's own networks.
-            let socket = cluster.agent(1).state_dir().join("manager.sock");
             let response = cluster.until(kind, TIMEOUT, || host.unix_request(&socket, &Request::get(&format!("/{kind}")))?.json())?;
             golden.expect_objects(kind, response, &["Version", "UpdatedAt"])?;
+        }
+        for path in ["/swarm/users", "/swarm/stacks/shop/history", "/swarm/services/nightly/runs"] {
+            golden.expect_extension_response(path, &host.unix_request(&socket, &Request::get(path))?.json()?)?;
         }
         swarm_stdout(cluster, "leave --force")?;
     }

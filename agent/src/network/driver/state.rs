@@ -351,4 +351,12 @@ mod tests {
             assert_eq!(state.attachments().len(), 1);
         }
     }
+
+    #[test]
+    fn golden_driver_states_keep_their_fields() {
+        let networks = |text: &str| serde_json::to_value(serde_json::from_str::<NetworksFile>(text)?);
+        swarm_testkit::GoldenSet::expect_agent_file(STATE_FILE, networks).expect("loads");
+        let endpoints = |text: &str| serde_json::to_value(serde_json::from_str::<EndpointsFile>(text)?);
+        swarm_testkit::GoldenSet::expect_agent_file("network-driver.endpoints.json", endpoints).expect("loads");
+    }
 }

@@ -145,7 +145,7 @@ fn golden_task_records_load() {
         let mut tasks = golden.objects("tasks").expect("reads");
         tasks
             .retain(|task| task["NodeID"] == *node_id && task["Status"]["State"] == "running" && task["Spec"]["ContainerSpec"].is_object());
-        assert_eq!(tasks.len(), 3);
+        assert_eq!(tasks.len(), 4);
         for task in tasks {
             let id: TaskId = task["ID"].as_str().expect("text").parse().expect("an id");
             let record = &stored.records[&id];

@@ -30,6 +30,24 @@ impl GoldenSet {
         self.dir.join(name)
     }
 
+    /// Returns the minor release, such as `0.1`.
+    #[must_use]
+    pub fn release(&self) -> String {
+        self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    /// Checks that a JSON file of the agent has content, and that `reencode` keeps all of it, for all releases.
+    pub fn expect_agent_file(name: &str, reencode: impl Fn(&str) -> serde_json::Result<Value>) -> Result<()> {
+        Self::all()?.iter().try_for_each(|golden| {
+            let location = format!("{name} of {}", golden.release());
+            let mut command = Command::new("tar");
+            command.arg("-xzOf").arg(golden.path("agent.tar.gz")).arg(name);
+            let text = run(command)?.ok()?;
+            ensure!(!["{}", "[]"].contains(&text.trim()), "{location} is empty");
+            expect_subset(&serde_json::from_str(&text)?, &reencode(&text).context(location.clone())?, &location)
+        })
+    }
+
     /// Reads a text file without its last line feed.
     pub fn read_text(&self, name: &str) -> Result<String> {
         let path = self.path(name);
@@ -46,6 +64,16 @@ impl GoldenSet {
     /// Returns the objects of the recorded response to `GET /{kind}`.
     pub fn objects(&self, kind: &str) -> Result<Vec<Value>> {
         Ok(into_list(serde_json::from_str(&self.read_text(&format!("api/{kind}.json"))?)?))
+    }
+
+    /// Returns the recorded responses of the endpoints that Docker lacks, by path.
+    pub fn extension_responses(&self) -> Result<serde_json::Map<String, Value>> {
+        Ok(serde_json::from_str(&self.read_text("api/extensions.json")?)?)
+    }
+
+    /// Checks that a response has all recorded fields.
+    pub fn expect_extension_response(&self, path: &str, response: &Value) -> Result<()> {
+        expect_subset(&self.extension_responses()?[path], response, &format!("{path} of {}", self.release()))
     }
 
     /// Checks that a response to `GET /{kind}` has the recorded objects. It may have additional fields, and differ in the `ignored` ones.

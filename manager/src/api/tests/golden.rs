@@ -6,13 +6,16 @@ use crate::{
     raft::{TypeConfig, state_machine::StateMachine},
     recovery::{known_managers::KnownManagers, member::MemberFile},
 };
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
+use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
-use std::{num::NonZeroUsize, path::Path, sync::Arc};
+use serde::Deserialize;
+use std::{collections::BTreeMap, io::Read as _, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_pki::UnlockKey;
 use swarm_raftlog::{Kek, Keys, RaftLog, SnapshotStore};
-use swarm_state::State;
+use swarm_state::{Object, State};
 use swarm_testkit::GoldenSet;
+use swarm_types::Release;
 
 #[tokio::test]
 async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
@@ -27,8 +30,98 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
             // `ManagerStatus` comes from a running Raft member.
             golden.expect_objects(kind, world.get(&format!("/{kind}?{query}")).await.1, &["ManagerStatus"])?;
         }
+        for path in golden.extension_responses()?.keys() {
+            golden.expect_extension_response(path, &world.get(path).await.1)?;
+        }
     }
     Ok(())
+}
+
+#[test]
+fn golden_snapshots_have_every_kind_and_lose_no_field() -> Result<()> {
+    for golden in GoldenSet::all()? {
+        let mut missing_kinds = object_kinds();
+        for frame in read_snapshot_objects(&golden)? {
+            let stored: BTreeMap<String, StoredValue> = rmp_serde::from_slice(&frame)?;
+            let object: Object = rmp_serde::from_slice(&frame)?;
+            let rewritten: BTreeMap<String, StoredValue> = rmp_serde::from_slice(&rmp_serde::to_vec_named(&object)?)?;
+            for (kind, value) in stored {
+                value.expect_in(&rewritten[&kind]).with_context(|| format!("{:?} of {}", object.key(), golden.release()))?;
+                missing_kinds.retain(|missing| *missing != kind);
+            }
+        }
+        // The first new kind after a release raises the version of the workspace.
+        if golden.release() == Release::CURRENT.to_string() {
+            assert!(missing_kinds.is_empty(), "scripts/golden.sh has recorded no {missing_kinds:?}");
+        }
+    }
+    Ok(())
+}
+
+/// Returns the variants of `Object`, which serde lists in the error for an unknown one.
+fn object_kinds() -> Vec<String> {
+    let error = serde_json::from_str::<Object>(r#""?""#).unwrap_err().to_string();
+    let kinds: Vec<_> = error.split('`').skip(3).step_by(2).map(str::to_owned).collect();
+    assert_eq!(kinds[0], "Cluster");
+    kinds
+}
+
+fn read_snapshot_objects(golden: &GoldenSet) -> Result<Vec<Vec<u8>>> {
+    let dir = tempfile::tempdir()?;
+    golden.unpack("manager", dir.path())?;
+    let unlock_key: UnlockKey = golden.read_text("unlock-key")?.parse()?;
+    let keys = Keys::open(dir.path(), Some(&Kek::from_bytes(*unlock_key.as_bytes())))?;
+    let snapshots = SnapshotStore::<TypeConfig>::open(dir.path(), &keys, NonZeroUsize::MIN)?;
+    let mut bytes = Vec::new();
+    snapshots.decode_newest(|reader| reader.read_to_end(&mut bytes).ok()).context("no snapshot is readable")?;
+    // The format byte and the frame of the header precede the objects.
+    let mut unread = &bytes[1..];
+    let frames = std::iter::from_fn(|| {
+        let (length, rest) = unread.split_first_chunk()?;
+        let (frame, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        unread = rest;
+        Some(frame.to_vec())
+    });
+    Ok(frames.skip(1).collect())
+}
+
+/// Any MessagePack value. JSON's values have no bytes, and only texts as keys.
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(untagged)]
+enum StoredValue {
+    Scalar(Scalar),
+    Float(f64),
+    List(Vec<Self>),
+    Map(BTreeMap<Scalar, Self>),
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(untagged)]
+enum Scalar {
+    Flag(Option<bool>),
+    Signed(i64),
+    Unsigned(u64),
+    Text(String),
+    Bytes(serde_bytes::ByteBuf),
+}
+
+impl StoredValue {
+    /// A later release may add fields.
+    fn expect_in(&self, rewritten: &Self) -> Result<()> {
+        match (self, rewritten) {
+            (Self::Map(stored), Self::Map(rewritten)) => stored.iter().try_for_each(|(key, value)| {
+                let field = rewritten.get(key).context("loading drops the field");
+                field.and_then(|field| value.expect_in(field)).with_context(|| format!("{key:?}"))
+            }),
+            (Self::List(stored), Self::List(rewritten)) if stored.len() == rewritten.len() => {
+                stored.iter().zip(rewritten).try_for_each(|(stored, rewritten)| stored.expect_in(rewritten))
+            }
+            _ => {
+                ensure!(self == rewritten, "loading changes {self:?} to {rewritten:?}");
+                Ok(())
+            }
+        }
+    }
 }
 
 async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
@@ -47,7 +140,9 @@ async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
 
     let mut entries = log.try_get_log_entries(range).await?;
     entries.retain(|entry| entry.log_id.index > applied.expect("a snapshot").index);
-    assert!(!entries.is_empty(), "the log continues after the snapshot");
+    let has_compressed_entry =
+        entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.is_compressed()));
+    assert!(has_compressed_entry, "the log continues after the snapshot");
     machine.apply(entries).await?;
     Ok(machine.publisher().state())
 }
