@@ -125,7 +125,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, bug: Option<Bug>, dir: &Path) -> Self {
+    pub(crate) fn new(seed: u64, initial_managers: usize, bug: Option<Bug>, dir: &Path) -> Self {
         let mut rng = Rng::new(seed);
         let net = Net::new(rng.next());
         let oracle = Oracle::default();
@@ -134,7 +134,6 @@ impl World {
         let intruder = Intruder { net: net.clone(), is_believed };
         let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
         hosts.iter_mut().for_each(|host| host.manager_setup.has_autoscaler = seed % AUTOSCALER_EVERY == 57);
-        let initial_managers = phases::count_managers(seed);
         let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
         hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
         hosts[0].manager_setup.initial_nodes = Some((1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect());

@@ -42,7 +42,7 @@ impl std::fmt::Display for Report {
     }
 }
 
-pub(super) fn count_managers(seed: u64) -> usize {
+fn count_managers(seed: u64) -> usize {
     let has_five = if partitions::SEEDS.contains(&seed) {
         partitions::has_five_managers(seed)
     } else {
@@ -53,7 +53,7 @@ pub(super) fn count_managers(seed: u64) -> usize {
 
 /// An error contains the violation and the preceding events.
 pub(crate) fn run_world(seed: u64, bug: Option<Bug>, dir: &Path) -> Result<Report, String> {
-    let mut world = World::new(seed, bug, dir);
+    let mut world = World::new(seed, count_managers(seed), bug, dir);
     // A world that moves volumes has no clients and no other phase.
     let result = if volumes::SEEDS.contains(&seed) { volumes::check_moves(&mut world) } else { run_phases(&mut world, seed) };
     result.map_err(|what| format!("{what}\nat {:?}, after\n  {}", world.now, world.events.join("\n  ")))?;
