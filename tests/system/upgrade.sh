@@ -2,7 +2,10 @@
 # Runs the scenario `upgrade` with two different builds. usage: upgrade.sh [REV]
 #
 # With REV it upgrades from that revision to this tree. Without REV it upgrades from this tree to a copy that is patched like a next
-# release: higher versions, new fields and new session messages.
+# release: higher versions, new fields, new session messages and a label behind the version gate. target/upgrade keeps that other build.
+#
+# SWARM_UPGRADE_FROM names a directory with finished programs to start from, such as usr/bin of a release's archive.
+# SWARM_UPGRADE_TO names the simulated release of an earlier run. SWARM_BIN_DIR names a finished build of this tree.
 set -eu
 cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
@@ -35,6 +38,8 @@ patch_next_release() {
 	add_field crates/protocol/src/raft.rs MemberStatus
 	add_field crates/state/src/objects.rs Service
 	add_field crates/state/src/objects.rs Task
+	edit crates/types/src/extensions/mod.rs '^const LABELS: .*' \
+		'& Label { name: "swarm.next", since: Release::CURRENT, expected: "any text", parse: |_, _| Some(()) },'
 
 	# Each side sends its new message at the start of every session.
 	edit $messages '^pub enum FromAgent {' '& Next { value: u64 },'
@@ -45,20 +50,28 @@ patch_next_release() {
 	edit manager/src/dispatcher/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
 }
 
+# One small test target selects the features of `make test`, so both share the compiled dependencies.
+build() { cargo build --profile test --workspace --test stack --bin swarm-agent --bin swarm-manager "$@"; }
+
+# The other build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
+build_other() {
+	tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' target/debug/.fingerprint target/debug/build \
+		target/debug/deps/lib* target/debug/deps/*.d | tar -xf - -C "$scratch"
+	(cd "$scratch" && export CARGO_INCREMENTAL=0 && build --target-dir target)
+	install -D -t target/upgrade "$scratch/target/debug/swarm-agent" "$scratch/target/debug/swarm-manager"
+}
+
+[ "${SWARM_BIN_DIR:-}" ] || build --locked --bin swarm --bin cluster-tests
 if [ "${1:-}" ]; then
 	git archive "$1" | tar -xf - -C "$scratch"
-	export SWARM_UPGRADE_FROM="$scratch/target/debug"
+	build_other
+	export SWARM_UPGRADE_FROM="$PWD/target/upgrade"
 else
-	git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
-	patch_next_release
-	export SWARM_UPGRADE_TO="$scratch/target/debug"
+	if [ ! "${SWARM_UPGRADE_TO:-}" ]; then
+		git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
+		patch_next_release
+		build_other
+	fi
+	export SWARM_UPGRADE_TO="${SWARM_UPGRADE_TO:-$PWD/target/upgrade}" SWARM_UPGRADE_LABEL=swarm.next
 fi
-
-# One small test target selects the features of `make test`, so both share the compiled dependencies.
-build() { cargo build --profile test --workspace --test state --bin swarm-agent --bin swarm-manager "$@"; }
-build --locked --bin swarm --bin cluster-tests
-# The second build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
-tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' target/debug/.fingerprint target/debug/build \
-	target/debug/deps/lib* target/debug/deps/*.d | tar -xf - -C "$scratch"
-(cd "$scratch" && export CARGO_INCREMENTAL=0 && build --target-dir target)
-sh scripts/isolated.sh target/debug/cluster-tests upgrade
+sh scripts/isolated.sh "${SWARM_BIN_DIR:-target/debug}/cluster-tests" upgrade:

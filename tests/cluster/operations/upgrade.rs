@@ -1,11 +1,13 @@
-//! Tests a rolling upgrade of three managers and two workers under write load, in the order of `docs/guides/upgrade.md`.
+//! Tests a rolling upgrade of three managers and two workers under writes and requests, in the order of `docs/guides/upgrade.md`.
 //!
 //! `SWARM_UPGRADE_FROM` and `SWARM_UPGRADE_TO` name the directories of the old and the new programs. Both default to the current build.
-//! `tests/system/upgrade.sh` runs this scenario with two different builds.
+//! `tests/system/upgrade.sh` runs this scenario with two different builds. `SWARM_UPGRADE_LABEL` names a label that only the new one knows.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::{env, fs};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{env, fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -13,7 +15,7 @@ use serde_json::json;
 use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir, run_with_timeout};
 use swarm_tests::networks::{get_from, task_endpoints};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{create, service, swarm_stdout, update};
+use swarm_tests::services::{create, expect_failure, service, swarm_stdout, update};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
 use crate::faults::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
@@ -27,6 +29,8 @@ const OLD_BUILD: &str = "old-build";
 const NEW_BUILD: &str = "new-build";
 /// The link from a host's directory to its installed build.
 const INSTALLED_BUILD: &str = "installed-build";
+const PUBLISHED_PORT: u16 = 8080;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
 const CHECKS: &[Check<Cluster>] = &[
     ("containers and writes survive", containers_and_writes_survive),
@@ -62,18 +66,53 @@ fn copy_build(variable: &str, destination: &Path) -> Result<()> {
 
 fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "network create --driver overlay front")?;
-    create(cluster, &format!("--name steady --mode global --network front {WEB_1}"))?;
+    create(cluster, &format!("--name steady --mode global --network front --publish {PUBLISHED_PORT}:8080 {WEB_1}"))?;
     cluster.wait_running("steady", HOSTS.into(), TIMEOUT)?;
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
     create(cluster, &format!("--name changing --mode global --network front --update-parallelism 0 {SLEEP}"))?;
     cluster.wait_running("changing", HOSTS.into(), TIMEOUT)?;
 
     let recorder = &WriteRecorder::default();
-    recorder.during(cluster, "upgrade", || upgrade_hosts(cluster, recorder))?;
+    recorder.during(cluster, "upgrade", || with_requests(cluster, || upgrade_hosts(cluster, recorder)))?;
+    if let Some(command) = command_with_new_label() {
+        swarm_stdout(cluster, &command)?;
+    }
     update_service(cluster, "upgraded")?;
     expect_on_all_managers(cluster, &recorder.names())?;
     expect_overlay_traffic(cluster)?;
     expect_no_restarts(cluster, &containers)
+}
+
+/// Sends requests to the published port of each host in turn while `action` runs. Fails if one of them fails.
+fn with_requests(cluster: &Cluster, action: impl FnOnce() -> Result<()>) -> Result<()> {
+    let request = |number: u8| {
+        let response = cluster.host(number % HOSTS + 1).http_get((cluster.host(number).ip(), PUBLISHED_PORT), "/");
+        response.and_then(|response| response.ok()).map(drop).with_context(|| format!("a request through h{number} failed"))
+    };
+    cluster.until("the routing mesh", TIMEOUT, || (1..=HOSTS).try_for_each(request))?;
+    thread::scope(|scope| {
+        let (stop_tx, stop_rx) = mpsc::channel::<()>();
+        let is_running = move |_: &u8| stop_rx.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout);
+        let client = scope.spawn(move || (1..=HOSTS).cycle().take_while(is_running).try_for_each(request));
+        let result = action();
+        drop(stop_tx);
+        result.and(client.join().expect("the client does not panic"))
+    })
+}
+
+fn command_with_new_label() -> Option<String> {
+    let label = env::var("SWARM_UPGRADE_LABEL").ok()?;
+    Some(format!("service create --detach --no-resolve-image --name gated --replicas 0 --label {label}=true {SLEEP}"))
+}
+
+/// Checks the version gate while only the last manager runs the old build.
+fn expect_rejected_label(cluster: &Cluster) -> Result<()> {
+    let Some(command) = command_with_new_label() else { return Ok(()) };
+    // An old leader would store the label as an ordinary one.
+    while leader(cluster)?.0 == MANAGERS {
+        restart_manager(cluster, MANAGERS, Signal::SIGTERM)?;
+    }
+    expect_failure(cluster, &command, 1, "or later on all managers")
 }
 
 fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
@@ -154,6 +193,7 @@ fn upgrade_hosts(cluster: &Cluster, recorder: &WriteRecorder) -> Result<()> {
         }
         if number == MANAGERS - 1 {
             update_service(cluster, "mixed-managers")?;
+            expect_rejected_label(cluster)?;
         }
         if number == MANAGERS {
             update_service(cluster, "old-agents-with-new-managers")?;
