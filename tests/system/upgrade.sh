@@ -50,8 +50,8 @@ patch_next_release() {
 	edit manager/src/dispatcher/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
 }
 
-# One small test target selects the features of `make test`, so both share the compiled dependencies.
-build() { cargo build --profile test --workspace --test stack --bin swarm-agent --bin swarm-manager "$@"; }
+# One small test target and xtask select the features and the build options of `make test`, so both share the compiled dependencies.
+build() { cargo build --profile test --workspace --test stack --bin xtask --bin swarm-agent --bin swarm-manager "$@"; }
 
 # The other build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
 build_other() {
