@@ -89,7 +89,8 @@ fn with_requests(cluster: &Cluster, action: impl FnOnce() -> Result<()>) -> Resu
         let response = cluster.host(number % HOSTS + 1).http_get((cluster.host(number).ip(), PUBLISHED_PORT), "/");
         response.and_then(|response| response.ok()).map(drop).with_context(|| format!("a request through h{number} failed"))
     };
-    cluster.until("the routing mesh", TIMEOUT, || (1..=HOSTS).try_for_each(request))?;
+    // A task without a health check runs before it listens, so each host completes a whole turn first.
+    cluster.until("the routing mesh", TIMEOUT, || (1..=HOSTS).flat_map(|number| [number; HOSTS as usize]).try_for_each(request))?;
     thread::scope(|scope| {
         let (stop_tx, stop_rx) = mpsc::channel::<()>();
         let is_running = move |_: &u8| stop_rx.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout);
