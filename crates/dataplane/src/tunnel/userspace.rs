@@ -130,7 +130,9 @@ impl UserspaceTunnel {
         let mut command = Command::new(&self.program);
         command.args(&self.args).stdin(OwnedFd::from(listener)).stdout(log.try_clone()?).stderr(log);
         // The systemd watchdog and terminal signals apply only to the agent.
-        command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID").process_group(0);
+        command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
+        // SAFETY: `setsid` is async-signal-safe.
+        unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
         let mut child = command.spawn()?;
         let log = self.log.clone();
         thread::Builder::new().name("tunnel-wait".into()).spawn(move || match child.wait() {
@@ -186,6 +188,9 @@ fn receive<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
 
 /// The main function of the tunnel process. Standard input must be a listening Unix socket with a path.
 pub fn run_userspace_tunnel() -> io::Result<()> {
+    if let Err(error) = raise_priority() {
+        tracing::warn!(%error, "could not raise the priority of the tunnel; under load, other nodes may avoid this one");
+    }
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     let socket = listener.local_addr()?.as_pathname().map(Path::to_owned).ok_or(io::ErrorKind::InvalidInput)?;
     let inode = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
@@ -216,6 +221,18 @@ pub fn run_userspace_tunnel() -> io::Result<()> {
         if should_exit {
             break;
         }
+    }
+    Ok(())
+}
+
+/// The tunnel does the work of the kernel, so busy tasks must not delay it. New threads inherit the priority.
+fn raise_priority() -> io::Result<()> {
+    const NICE: i32 = -15;
+    // SAFETY: the call takes only integers.
+    nix::errno::Errno::result(unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, 0, NICE) })?;
+    // With autogrouping the kernel divides CPU time among sessions first, see sched(7).
+    if nix::unistd::getsid(None)? == nix::unistd::getpid() {
+        swarm_files::ignore_not_found(fs::write("/proc/self/autogroup", NICE.to_string()))?;
     }
     Ok(())
 }
