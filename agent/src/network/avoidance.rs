@@ -1,13 +1,13 @@
 //! Names the nodes that the data plane probes, and applies its verdicts to DNS and to the proxy. Does no I/O.
 
 use super::plan::index;
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_dataplane::{AvoidedPaths, DataPath, ProbeTarget, Reachability, transit_id};
 use swarm_protocol::{
     DataPathNode, NetworkView,
     proxy::{ProxyConfig, Readiness, RoutedTask},
 };
-use swarm_types::NodeId;
+use swarm_types::{NodeId, TaskId};
 
 /// The avoided paths, by node and by whether they are encrypted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,22 +43,16 @@ impl AvoidedPeers {
         self.0.get(&(node, is_encrypted)).map(|avoided| avoided.reachability).unwrap_or_default()
     }
 
-    /// Takes the avoided tasks out of service, unless their service has no better one.
-    pub(super) fn apply_to_proxy(&self, config: &mut ProxyConfig) {
-        if self.0.is_empty() {
-            return;
-        }
-        let tasks = config.tasks.clone();
-        let in_service = || tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
+    /// Returns the tasks whose service has a better one.
+    pub(super) fn select_routed_tasks(&self, config: &ProxyConfig) -> BTreeSet<TaskId> {
+        let in_service = || config.tasks.iter().filter(|(_, task)| task.readiness == Readiness::InService);
         let of_task = |task: &RoutedTask| self.reachability(task.node, task.is_encrypted);
         let mut best = BTreeMap::new();
         for (_, task) in in_service() {
             let best = best.entry(task.service).or_insert(Reachability::Unreachable);
             *best = of_task(task).min(*best);
         }
-        for (id, task) in in_service().filter(|(_, task)| of_task(task) > best[&task.service]) {
-            config.tasks.insert(*id, Arc::new(RoutedTask { readiness: Readiness::OutOfService, ..RoutedTask::clone(task) }));
-        }
+        in_service().filter(|(_, task)| of_task(task) > best[&task.service]).map(|(id, _)| *id).collect()
     }
 }
 
@@ -91,7 +85,8 @@ pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarge
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::{NetworkId, ServiceId, TaskId};
+    use std::sync::Arc;
+    use swarm_types::{NetworkId, ServiceId};
 
     /// Takes the node, the service and the encryption of each routed task.
     fn view(tasks: &[(u8, u8, bool)]) -> NetworkView {
@@ -116,11 +111,9 @@ mod tests {
 
     #[test]
     fn the_proxy_keeps_a_last_task_and_those_on_another_transport() {
-        let mut view = view(&[(2, 1, false), (3, 1, false), (2, 2, false), (2, 3, true), (3, 3, true)]);
+        let view = view(&[(2, 1, false), (3, 1, false), (2, 2, false), (2, 3, true), (3, 3, true)]);
         let avoided = AvoidedPeers::new(&view, &[(DataPath { node: 2, is_encrypted: false }, Reachability::Unreachable)].into());
-        avoided.apply_to_proxy(&mut view.proxy);
-        let removed = view.proxy.tasks.values().filter(|task| task.readiness != Readiness::InService);
-        assert_eq!(Vec::from_iter(removed.map(|task| task.address.octets()[3])), [1]);
+        assert_eq!(avoided.select_routed_tasks(&view.proxy), [TaskId::from_random([1; 16])].into());
     }
 
     #[test]

@@ -115,7 +115,7 @@ pub(super) struct DataplaneLoop {
     requests: mpsc::Receiver<Request>,
     status: watch::Sender<NetworkStatus>,
     applied_generation: watch::Sender<Generation>,
-    /// The input of the last pass, whatever its result, without the avoided tasks of the proxy. It changes after `applied_generation`.
+    /// The input of the last pass, whatever its result. It changes after `applied_generation`.
     pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
@@ -237,15 +237,8 @@ impl DataplaneLoop {
         self.dns.publish(&self.config);
         self.applied_generation.send_replace(member.generation);
         self.status.send_modify(|status| status.generation = member.generation);
-        self.publish_reconciled(NetworkConfig::Member(member));
+        self.reconciled_tx.send_replace(NetworkConfig::Member(member));
         true
-    }
-
-    fn publish_reconciled(&self, mut config: NetworkConfig) {
-        if let NetworkConfig::Member(member) = &mut config {
-            self.avoided.apply_to_proxy(&mut member.view.proxy);
-        }
-        self.reconciled_tx.send_replace(config);
     }
 
     fn observe_avoided(&mut self) -> (AvoidedPaths, AvoidedPeers) {
@@ -298,7 +291,7 @@ impl DataplaneLoop {
             NetworkConfig::NoCluster => self.clear().await,
             NetworkConfig::Member(member) => self.ensure(member, avoided_paths, scope).await,
         };
-        self.publish_reconciled(config);
+        self.reconciled_tx.send_replace(config);
         self.last_pass_at = Instant::now();
         let delay = self.next_delay(succeeded);
         self.last_pass_at + if self.has_repaired { RECONCILE_INTERVAL_MIN } else { delay }

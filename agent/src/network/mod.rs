@@ -142,6 +142,8 @@ impl NetworkLoops {
     /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
     pub async fn run(self, socket: Option<UnixListener>, containers: Arc<impl StandaloneContainers + TaskNamespaces>) {
         let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
+        let peers_rx = self.dataplane_loop.peers_rx.clone();
+        let avoidance = proxy::avoidance::send_avoided_tasks(self.proxy_loop.handle().socket, self.config.clone(), peers_rx);
         let dataplane_loop = self.dataplane_loop.run();
         let driver = self.driver.serve(self.socket, socket);
         let gc = self.gc.run();
@@ -149,7 +151,7 @@ impl NetworkLoops {
         let redirects = self.redirects.run();
         let isolation = self.isolation_loop.run(&*containers);
         let attachments = self.attachments.run(&*containers);
-        tokio::join!(dataplane_loop, self.proxy_loop.run(), driver, gc, names, redirects, isolation, attachments, recovery);
+        tokio::join!(dataplane_loop, self.proxy_loop.run(), avoidance, driver, gc, names, redirects, isolation, attachments, recovery);
     }
 }
 

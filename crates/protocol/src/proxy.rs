@@ -2,7 +2,7 @@
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc};
+use std::{collections::BTreeSet, fmt, net::Ipv4Addr, sync::Arc, time::Duration};
 use swarm_routing::Route;
 use swarm_types::{NetworkId, NodeId, ProxySpec, ServiceId, TaskId, Timestamp, canary::CanaryCounts};
 
@@ -137,6 +137,9 @@ impl ProxyConfig {
     }
 }
 
+/// [`ToProxy::Avoid`] expires after this time, so a stopped agent leaves no task avoided.
+pub const AVOIDANCE_LEASE: Duration = Duration::from_secs(5);
+
 /// A frame on the control socket, which accepts several connections at a time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToProxy {
@@ -148,6 +151,8 @@ pub enum ToProxy {
     Metrics,
     RequestCounts,
     CanaryCounts,
+    /// Makes exactly these tasks the last choice, because this node cannot reach theirs. It has no response.
+    Avoid(BTreeSet<TaskId>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 //! - A proxy with an outdated program or outdated ports receives updates until its successor has taken over.
 //! - A generation counts as applied only after the proxy has confirmed it, so the managers stop no task that the proxy still uses.
 
+pub(super) mod avoidance;
 mod control;
 mod process;
 
@@ -57,7 +58,7 @@ pub(crate) struct ProxyHandle {
     pub(crate) status_rx: watch::Receiver<ProxyStatus>,
     /// The newest generation that both the data plane and the proxy reflect.
     pub(super) applied_rx: watch::Receiver<Generation>,
-    socket: PathBuf,
+    pub(super) socket: PathBuf,
 }
 
 impl ProxyHandle {

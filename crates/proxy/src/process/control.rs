@@ -48,6 +48,7 @@ async fn serve_connection(proxy: &Proxy, mut frames: FrameStream, launch_id: &st
                 Some(ToProxy::RequestCounts) => frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?,
                 Some(ToProxy::CanaryCounts) => frames.send(&FromProxy::CanaryCounts(proxy.upstream.tasks.canary_counts())).await?,
                 Some(ToProxy::Metrics) => frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?,
+                Some(ToProxy::Avoid(tasks)) => proxy.upstream.tasks.mark_unreachable(&tasks),
                 None => return Ok(()),
             },
             Some(seq) = acks.next() => {

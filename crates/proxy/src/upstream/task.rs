@@ -46,6 +46,8 @@ struct TaskState {
     pool: Vec<(TaskConnection, Instant)>,
     starting_until: Option<Instant>,
     avoided_until: Option<Instant>,
+    /// The verdict of the agent. Unlike `avoided_until`, it moves sessions and outlasts a successful connect.
+    unreachable_until: Option<Instant>,
     warned_at: Option<Instant>,
     /// The ports that refused their last connect.
     refused_at: BTreeMap<u16, Instant>,
@@ -72,7 +74,16 @@ impl Task {
     }
 
     pub(super) fn is_avoided(&self, now: Instant) -> bool {
-        self.state.lock().avoided_until.is_some_and(|end| now < end)
+        let state = self.state.lock();
+        state.avoided_until.max(state.unreachable_until).is_some_and(|end| now < end)
+    }
+
+    pub(super) fn is_unreachable(&self, now: Instant) -> bool {
+        self.state.lock().unreachable_until.is_some_and(|end| now < end)
+    }
+
+    pub(super) fn set_unreachable_until(&self, end: Option<Instant>) {
+        self.state.lock().unreachable_until = end;
     }
 
     /// Makes the task the last choice for `duration`.

@@ -17,7 +17,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use swarm_protocol::proxy::{MapDelta, Readiness, RoutedCanary, RoutedTask};
+use swarm_protocol::proxy::{AVOIDANCE_LEASE, MapDelta, Readiness, RoutedCanary, RoutedTask};
 use swarm_routing::Backend;
 use swarm_types::{ServiceId, TaskId, canary::CanaryCounts};
 use tokio::sync::Notify;
@@ -94,6 +94,13 @@ impl TaskTable {
         self.changed.notify_waiters();
     }
 
+    pub(crate) fn mark_unreachable(&self, tasks: &BTreeSet<TaskId>) {
+        let end = Instant::now() + AVOIDANCE_LEASE;
+        for task in self.entries.read().services.values().flat_map(|service| &service.in_service) {
+            task.set_unreachable_until(tasks.contains(&task.id).then_some(end));
+        }
+    }
+
     pub(crate) fn canary_counts(&self) -> Vec<(ServiceId, CanaryCounts)> {
         self.entries.read().canaries.iter().map(|(service, split)| (*service, split.counts())).collect()
     }
@@ -135,7 +142,7 @@ impl TaskTable {
         let in_turn = tasks.clone().skip(start).chain(tasks.take(start));
         let allowed = in_turn.filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
         let untried = allowed.clone().filter(|(task, _)| !selector.failed.contains(&task.id));
-        let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task)));
+        let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task) && !task.is_unreachable(now)));
         let preferred = sticky.or_else(|| untried.clone().find(|(task, _)| !task.is_avoided(now)));
         let (task, port) = preferred.or_else(|| untried.chain(allowed).next())?;
         let Some((split, siblings)) = entries.split_of(task.service) else { return Some(task.lease(port, None)) };
@@ -202,5 +209,38 @@ impl Entries {
             service.hold_until = now + HOLD_MAX;
             self.draining.push((task, now + DRAIN_MAX));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_types::{NetworkId, NodeId};
+
+    #[test]
+    fn an_unreachable_task_is_the_last_choice_until_the_lease_ends() {
+        let service = ServiceId::from_random([1; 16]);
+        let id = |number| TaskId::from_random([number; 16]);
+        let routed = |number| RoutedTask {
+            service,
+            node: NodeId::from_random([number; 16]),
+            network: NetworkId::from_random([1; 16]),
+            address: [10, 0, 1, number].into(),
+            is_encrypted: false,
+            ports: [80].into(),
+            readiness: Readiness::InService,
+        };
+        let table = TaskTable::default();
+        table.apply([1, 2].map(|number| (id(number), Some(Arc::new(routed(number))))).into(), Vec::new(), || ());
+        let now = Instant::now();
+        let cookie = Task::new(id(1), &routed(1), now).cookie;
+        let selector = Selector { backends: &[Backend { service, port: 80 }], cookie: Some(cookie.as_bytes()), failed: Vec::new() };
+        let choose = |excluded: &[SocketAddrV4], now| table.choose(&selector, excluded, now).map(|lease| lease.task.id);
+        table.mark_unreachable(&[id(1)].into());
+        assert_eq!([choose(&[], now), choose(&[], now)], [Some(id(2)); 2]);
+        assert_eq!(choose(&[SocketAddrV4::new(routed(2).address, 80)], now), Some(id(1)));
+        assert_eq!(choose(&[], Instant::now() + AVOIDANCE_LEASE), Some(id(1)));
+        table.mark_unreachable(&BTreeSet::new());
+        assert_eq!(choose(&[], now), Some(id(1)));
     }
 }
