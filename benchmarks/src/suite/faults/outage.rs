@@ -54,7 +54,7 @@ struct FaultReport {
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(MANAGERS, 1)?;
     let baseline = baseline::form(MANAGERS, 1)?;
-    baseline.iter().chain([&cluster]).try_for_each(traffic::create_service)?;
+    baseline.iter().chain([&cluster]).try_for_each(|cluster| traffic::create_service(cluster, false))?;
     let mut lines = Vec::new();
     let mut reference = None;
     for (fault, name) in

@@ -20,7 +20,8 @@ const COUNTER: &str = "swarm_peer_avoidances_total";
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::with_options(Testbed::up(HOSTS)?, |_| AgentOptions::with_metrics())?.form(HOSTS - 1, 1)?;
-    traffic::create_service(&cluster)?;
+    // The VIP then uses the tunnel, and the mesh uses plain VXLAN.
+    traffic::create_service(&cluster, true)?;
     let mut clients = Vec::new();
     for number in 1..=HOSTS {
         clients.push((format!("the mesh on host {number}"), Client::of_mesh(&cluster, number)));

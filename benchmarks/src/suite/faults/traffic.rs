@@ -34,8 +34,9 @@ const PUBLISHED_PORT: u16 = 8000;
 const SOURCE_PORTS: Range<u16> = 10_000..32_000;
 
 /// Creates the service `bench` on the network `bench` and in the routing mesh.
-pub(super) fn create_service(cluster: &Cluster) -> Result<()> {
-    cluster.api(1, &Request::post("/networks/create", &json!({"Name": "bench", "Driver": "overlay"})))?.ok()?;
+pub(super) fn create_service(cluster: &Cluster, is_encrypted: bool) -> Result<()> {
+    let options = if is_encrypted { json!({"encrypted": ""}) } else { json!({}) };
+    cluster.api(1, &Request::post("/networks/create", &json!({"Name": "bench", "Driver": "overlay", "Options": options})))?.ok()?;
     let spec = json!({
         "Name": "bench",
         "TaskTemplate": {
