@@ -106,7 +106,13 @@ fn closed_ports_are_reported(cluster: &Cluster) -> Result<()> {
         cluster,
         1,
         1,
-        &[&vxlan_error, &wireguard_error, "ERROR: h1: published-port: ", "ERROR: h3: node: the node has been down"],
+        &[
+            &vxlan_error,
+            &wireguard_error,
+            "WARNING: h1: avoided-nodes: ",
+            "OK: h1: published-port: ",
+            "ERROR: h3: node: the node has been down",
+        ],
     )?;
     // A slow leader may still confirm the session of host 3 at the first query.
     cluster.until("no warning about the dead host", TIMEOUT, || {
