@@ -155,10 +155,12 @@ fn agent_restarts_lose_no_packet(cluster: &Cluster) -> Result<()> {
     one.exec(cluster, &["sh", "-c", &begin])?;
     let tunnels = || [1, 2].map(|number| tunnel_process(cluster, number).map(|process| process.pid));
     let before = tunnels();
+    // A node is down 3 s after its agent is killed, so the requests run while the other agent is stopped.
     cluster.agent(2).kill()?;
-    check_pair(cluster, &(one, two)).context("without the agent")?;
     cluster.agent(2).start_again()?;
-    cluster.agent(1).restart()?;
+    cluster.agent(1).stop()?;
+    check_pair(cluster, &(one, two)).context("without the agent")?;
+    cluster.agent(1).start_again()?;
     cluster.wait_ready(1, 1)?;
     cluster.until("both agents have reconciled their networks", TIMEOUT, || check_connectivity(cluster, "on-sealed"))?;
     ensure!(tunnels() == before, "the tunnel processes changed: {before:?}, {:?}", tunnels());
