@@ -9,7 +9,7 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use std::time::Duration;
-use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, RaftJoinRequest, paths};
+use swarm_protocol::{EXIT_NOT_MEMBER, ErrorCode, InitFile, ManagerAddresses, RaftJoinRequest, paths};
 use swarm_rpc::RpcError;
 use swarm_types::Role;
 use tokio::sync::watch;
@@ -25,6 +25,7 @@ pub(super) async fn become_member(
     member: &mut MemberFile,
     raft: &RaftNode,
     phase: &watch::Sender<Phase>,
+    addresses_rx: watch::Receiver<ManagerAddresses>,
 ) -> Result<bool> {
     if member.forcing {
         force_new::finish(&config.state_dir, member, raft, identity.node_id, &config.advertise_addr).await?;
@@ -41,7 +42,9 @@ pub(super) async fn become_member(
             }
             (None, Some(init), Some(new_root)) => create_cluster(config, identity, init, new_root, raft).await?,
             _ => {
-                if !join_cluster(config, identity, raft, member).await? {
+                let request = RaftJoinRequest { node_id: identity.node_id, raft_id: member.raft_id, addr: config.advertise_addr.clone() };
+                let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
+                if !join_cluster(raft, &request, config.join.iter().chain(rebuilt_from).cloned().collect(), addresses_rx).await? {
                     return Ok(false);
                 }
             }
@@ -56,24 +59,30 @@ pub(super) async fn become_member(
 }
 
 /// Sends join requests until the leader has made this node a voter. Returns `false` if the node was demoted meanwhile.
-async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, member: &MemberFile) -> Result<bool> {
-    let raft_id = member.raft_id;
-    let rebuilt_from = member.rebuild.iter().flat_map(|rebuild| &rebuild.managers);
-    let managers: Vec<&String> = config.join.iter().chain(rebuilt_from).collect();
-    let request = RaftJoinRequest { node_id: identity.node_id, raft_id, addr: config.advertise_addr.clone() };
+async fn join_cluster(
+    raft: &RaftNode,
+    request: &RaftJoinRequest,
+    mut managers: Vec<String>,
+    addresses_rx: watch::Receiver<ManagerAddresses>,
+) -> Result<bool> {
     let mut hint: Option<String> = None;
-    for attempt in 0usize.. {
+    loop {
         // An interrupted join can leave a voter that its node object does not record. Agents learn of it only after another request.
-        let is_recorded = raft.store().state().node(identity.node_id).is_some_and(|n| n.raft_id == Some(raft_id));
+        let is_recorded = raft.store().state().node(request.node_id).is_some_and(|n| n.raft_id == Some(request.raft_id));
         if raft.is_voter() && is_recorded {
             return Ok(true);
         }
-        let known: Vec<&String> = hint.iter().chain(managers.iter().copied()).collect();
-        let Some(addr) = known.get(if hint.is_some() { 0 } else { attempt % known.len().max(1) }).map(|a| (*a).clone()) else {
+        // All managers that were known at the start may be demoted before the join ends.
+        let contacts = addresses_rx.borrow().contacts.clone();
+        for addr in contacts.into_iter().chain(raft.other_member_addrs()) {
+            if !managers.contains(&addr) {
+                managers.push(addr);
+            }
+        }
+        let Some(addr) = hint.take().or_else(|| managers.first().cloned()) else {
             bail!("no manager address to join was given");
         };
-        hint = None;
-        match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, &request).await {
+        match raft.peers.call::<_, String>(&addr, paths::RAFT_JOIN, request).await {
             Ok(recorded) => {
                 tracing::info!(leader = %addr, own = %recorded, role = %Role::Manager, "joined the managers");
                 return Ok(true);
@@ -89,10 +98,10 @@ async fn join_cluster(config: &Config, identity: &Identity, raft: &RaftNode, mem
             Err(error) => tracing::warn!(%addr, error = crate::chain(&error), "could not send the join request; retrying"),
         }
         if hint.is_none() {
+            managers.rotate_left(1);
             tokio::time::sleep(JOIN_RETRY).await;
         }
     }
-    Ok(true)
 }
 
 pub(super) fn exit_as_removed() -> u8 {
@@ -109,5 +118,53 @@ pub(super) async fn until_removed(raft: &RaftNode) -> Result<u8> {
             tracing::info!("this node is no longer a manager");
             Ok(EXIT_NOT_MEMBER)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        call::Msgpack,
+        peer::{Peers, Transport},
+        raft::Tuning,
+    };
+    use axum::{body::Body, response::IntoResponse};
+    use futures_util::future::BoxFuture;
+    use http::{Request, Response};
+    use std::{io::ErrorKind, sync::Arc};
+    use swarm_raftlog::Keys;
+    use swarm_types::NodeId;
+
+    /// Only the manager at `new:2377` runs. The agent learns of it after the first failed request.
+    struct ReplacedManager(watch::Sender<ManagerAddresses>);
+
+    impl Transport for ReplacedManager {
+        fn send<'a>(&'a self, addr: &'a str, _request: Request<Body>) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+            self.0.send_modify(|addresses| addresses.contacts = vec!["new:2377".into()]);
+            Box::pin(async move {
+                match addr {
+                    "new:2377" => Ok(Msgpack("own:2377").into_response()),
+                    _ => Err(RpcError::connect(addr, ErrorKind::ConnectionRefused)),
+                }
+            })
+        }
+
+        fn accepts_connections<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, bool> {
+            Box::pin(async { true })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_join_outlasts_the_managers_that_were_known_at_its_start() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let keys = Keys::open(dir.path(), None).expect("keys");
+        let (addresses_tx, addresses_rx) = watch::channel(ManagerAddresses::default());
+        let peers = Arc::new(Peers::with_transport(Arc::new(ReplacedManager(addresses_tx))));
+        let raft = RaftNode::open(dir.path(), &keys, 1, peers, &Tuning::default()).await.expect("opens");
+        let request = RaftJoinRequest { node_id: NodeId::from_random([1; 16]), raft_id: 1, addr: "own:2377".into() };
+        let joining = join_cluster(&raft, &request, vec!["old:2377".into()], addresses_rx);
+        assert!(tokio::time::timeout(Duration::from_secs(20), joining).await.expect("the join ends").expect("the join succeeds"));
+        raft.shutdown().await;
     }
 }

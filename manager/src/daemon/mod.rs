@@ -192,7 +192,7 @@ async fn start(
     loops.spawn("worker release", release_workers(store.clone(), dispatcher.clone()));
 
     let participate = async {
-        match become_member(&config, &mut identity, init.as_ref(), &mut member, &raft, &phase).await {
+        match become_member(&config, &mut identity, init.as_ref(), &mut member, &raft, &phase, addresses.subscribe()).await {
             Ok(true) => {
                 phase.send_replace(Phase::Ready);
                 loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));

@@ -167,6 +167,12 @@ impl RaftNode {
         metrics.borrow().membership_config.membership().voter_ids().any(|id| id == self.raft_id)
     }
 
+    /// The addresses of the other voters and learners in the newest membership that this member has.
+    #[must_use]
+    pub fn other_member_addrs(&self) -> Vec<String> {
+        self.store.peers().into_iter().filter(|peer| peer.raft_id != self.raft_id).map(|peer| peer.addr).collect()
+    }
+
     /// Whether this member is the leader and has not removed itself.
     pub(super) fn is_leading_member(&self) -> bool {
         let metrics = self.raft.metrics();

@@ -213,6 +213,8 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
                 Err(_) => {}
             }
             targets.push(first);
+            let unknown = Vec::from_iter(raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)));
+            targets.extend(unknown);
             tokio::time::sleep(JOIN_RETRY).await;
         }
     }

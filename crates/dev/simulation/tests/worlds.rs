@@ -1,4 +1,4 @@
-//! Checks the outcome of 1000 seeds, that a seed is deterministic, and that injected bugs are detected.
+//! Checks that 1000 seeds pass, that a seed is deterministic, and that injected bugs are detected.
 
 use std::process::{Command, Output};
 
@@ -6,8 +6,6 @@ use std::process::{Command, Output};
 const SEEDS: u64 = 250;
 /// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_BUG: u64 = 30;
-/// Known fault (issue 41): after crashes and changes of roles, a manager of this world stays a learner.
-const FAILING_SEED: u64 = 928;
 
 /// Runs at the lowest priority, so that it does not delay the daemons of concurrent tests.
 fn simulate(args: &[&str]) -> Output {
@@ -27,8 +25,7 @@ fn heal(part: u64) {
     let output = simulate(&["--seeds", &format!("{}..{}", part * SEEDS, (part + 1) * SEEDS)]);
     let text = output_text(&output);
     println!("{text}");
-    let failing = Vec::from_iter((FAILING_SEED / SEEDS == part).then_some(FAILING_SEED));
-    assert!(text.contains(&format!("; failed: {failing:?}")), "the failed worlds are not {failing:?}, see above");
+    assert!(output.status.success(), "some worlds failed, see above");
     assert!(text.contains(&format!("{SEEDS} worlds in ")), "not all seeds ran");
 }
 
