@@ -32,7 +32,7 @@ unit() {
 	if [ "${nextest:-}" ]; then
 		run crates cargo nextest run --workspace --locked --no-tests pass --profile unit "$only"
 	else
-		run crates cargo test --workspace --locked --no-fail-fast --lib --bins "$only"
+		run crates cargo test --workspace --locked --no-fail-fast --lib --bins "$only" -- --skip as_root_
 	fi
 }
 

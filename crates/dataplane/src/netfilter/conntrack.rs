@@ -42,7 +42,8 @@ const CTA_IP_V4: (u16, u16) = (1, 2);
 const CTA_IP_V6: (u16, u16) = (3, 4);
 
 struct Flow {
-    /// The raw `CTA_TUPLE_ORIG` attribute, which identifies the flow.
+    /// The raw `CTA_TUPLE_REPLY` attribute, which identifies the flow. The original tuple lacks the backend, so it also matches the
+    /// client's next connection from the same port.
     tuple: Vec<u8>,
     source: IpAddr,
     destination: IpAddr,
@@ -177,8 +178,8 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
             Family::V6 => Some(IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?))),
         }
     };
-    let (_, whole, original) = find(bytes, CTA_TUPLE_ORIG)?;
-    let (_, _, reply) = find(bytes, CTA_TUPLE_REPLY)?;
+    let (_, _, original) = find(bytes, CTA_TUPLE_ORIG)?;
+    let (_, whole, reply) = find(bytes, CTA_TUPLE_REPLY)?;
     let source = address(original, source_kind)?;
     let destination = address(original, destination_kind)?;
     let reply_source = address(reply, source_kind)?;
@@ -193,4 +194,34 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
     let is_open_tcp = matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
     let has_reply = find(bytes, CTA_STATUS)?.2.last()? & IPS_SEEN_REPLY != 0;
     Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp, has_reply })
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+    use std::process::Command;
+
+    use super::*;
+
+    const SET_UP: &str = "ip link set lo up && PATH=$PATH:/usr/sbin nft 'add table ip test;
+        add chain ip test output { type nat hook output priority 0; };
+        add rule ip test output udp dport 9 dnat to numgen inc mod 2 map { 0 : 127.0.0.2, 1 : 127.0.0.3 }'";
+
+    #[test]
+    fn as_root_a_purge_spares_a_new_flow_from_the_port_of_a_stale_one() {
+        let test = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).expect("a namespace (this test needs root)");
+            assert!(Command::new("sh").args(["-c", SET_UP]).status().unwrap().success());
+            let client = UdpSocket::bind("127.0.0.1:0").unwrap();
+            client.send_to(b"old", "127.0.0.9:9").unwrap();
+            let replace_flow = |_: &Flow| {
+                assert_eq!(delete_matching(Family::V4, |_| true).unwrap(), 1);
+                client.send_to(b"new", "127.0.0.9:9").unwrap();
+                true
+            };
+            delete_matching(Family::V4, replace_flow).unwrap();
+            Vec::from_iter(list_flows(Family::V4).unwrap().1.iter().map(|flow| flow.reply_source))
+        });
+        assert_eq!(test.join().unwrap(), [IpAddr::from([127, 0, 0, 3])]);
+    }
 }
