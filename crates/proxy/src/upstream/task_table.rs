@@ -137,9 +137,12 @@ impl TaskTable {
         let entries = self.entries.read();
         let services: smallvec::SmallVec<[_; 2]> = entries.services_of(selector.backends).collect();
         let count = services.iter().map(|(service, _)| service.in_service.len()).sum();
-        let start = services.first()?.0.turn.fetch_add(1, Relaxed).checked_rem(count)?;
+        let turn = &services.first()?.0.turn;
+        let start = turn.fetch_add(1, Relaxed).checked_rem(count)?;
         let tasks = services.iter().flat_map(|(service, port)| service.in_service.iter().map(|task| (task, *port)));
         let in_turn = tasks.clone().skip(start).chain(tasks.take(start));
+        // Avoided tasks lose their turns. Otherwise the task after them would get all their requests.
+        turn.fetch_add(in_turn.clone().take_while(|(task, _)| task.is_avoided(now)).count(), Relaxed);
         let allowed = in_turn.filter(|(task, port)| !excluded.contains(&SocketAddrV4::new(task.address, *port)));
         let untried = allowed.clone().filter(|(task, _)| !selector.failed.contains(&task.id));
         let sticky = selector.cookie.and_then(|_| untried.clone().find(|(task, _)| selector.sticks_to(task) && !task.is_unreachable(now)));
@@ -217,24 +220,50 @@ mod tests {
     use super::*;
     use swarm_types::{NetworkId, NodeId};
 
-    #[test]
-    fn an_unreachable_task_is_the_last_choice_until_the_lease_ends() {
-        let service = ServiceId::from_random([1; 16]);
-        let id = |number| TaskId::from_random([number; 16]);
-        let routed = |number| RoutedTask {
-            service,
+    fn id(number: u8) -> TaskId {
+        TaskId::from_random([number; 16])
+    }
+
+    fn backend() -> Backend {
+        Backend { service: ServiceId::from_random([1; 16]), port: 80 }
+    }
+
+    fn routed(number: u8) -> RoutedTask {
+        RoutedTask {
+            service: backend().service,
             node: NodeId::from_random([number; 16]),
             network: NetworkId::from_random([1; 16]),
             address: [10, 0, 1, number].into(),
             is_encrypted: false,
             ports: [80].into(),
             readiness: Readiness::InService,
-        };
+        }
+    }
+
+    fn table_with_tasks(count: u8) -> TaskTable {
         let table = TaskTable::default();
-        table.apply([1, 2].map(|number| (id(number), Some(Arc::new(routed(number))))).into(), Vec::new(), || ());
+        table.apply((1..=count).map(|number| (id(number), Some(Arc::new(routed(number))))).collect(), Vec::new(), || ());
+        table
+    }
+
+    #[test]
+    fn the_other_tasks_share_the_requests_of_avoided_ones_evenly() {
+        let table = table_with_tasks(6);
+        let now = Instant::now();
+        let selector = Selector { backends: &[backend()], cookie: None, failed: Vec::new() };
+        let choose_six = || [(); 6].map(|()| table.choose(&selector, &[], now).unwrap().task.id);
+        table.mark_unreachable(&[1, 2, 6].map(id).into());
+        assert_eq!(choose_six(), [3, 4, 5, 3, 4, 5].map(id));
+        table.mark_unreachable(&(1..=6).map(id).collect());
+        assert_eq!(choose_six(), [6, 1, 2, 3, 4, 5].map(id));
+    }
+
+    #[test]
+    fn an_unreachable_task_is_the_last_choice_until_the_lease_ends() {
+        let table = table_with_tasks(2);
         let now = Instant::now();
         let cookie = Task::new(id(1), &routed(1), now).cookie;
-        let selector = Selector { backends: &[Backend { service, port: 80 }], cookie: Some(cookie.as_bytes()), failed: Vec::new() };
+        let selector = Selector { backends: &[backend()], cookie: Some(cookie.as_bytes()), failed: Vec::new() };
         let choose = |excluded: &[SocketAddrV4], now| table.choose(&selector, excluded, now).map(|lease| lease.task.id);
         table.mark_unreachable(&[id(1)].into());
         assert_eq!([choose(&[], now), choose(&[], now)], [Some(id(2)); 2]);
