@@ -5,7 +5,7 @@
 # The container gets a control group of version 2, whatever this machine has mounted.
 with_cgroup2='umount -R /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup'
 group=swarm-systemd-$$
-package_dir=$(realpath -e "${PACKAGES:-target/packages}")
+package_dir=$(realpath -m "${PACKAGES:-target/packages}")
 nspawn=
 root=
 
