@@ -5,24 +5,27 @@ use hyper_util::rt::TokioIo;
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
+    time::Duration,
 };
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 const INPUT_BUFFER_BYTES: usize = 32 << 10;
+/// How long a client may keep sending after the output has ended. Its connection is then reset.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The oldest is forgotten first. A client inspects its exec right after the stream ends.
 const BROKEN_EXECS_MAX: usize = 4096;
 
 /// Copies bytes in both directions until both are closed. Propagates a half-close.
 pub async fn splice(client: OnUpgrade, server: OnUpgrade) {
-    let (client, server) = match tokio::try_join!(client, server) {
-        Ok(both) => both,
-        Err(error) => {
-            tracing::debug!(%error, "a connection broke during its upgrade");
-            return;
-        }
-    };
-    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
-    let (mut from_server, mut to_server) = tokio::io::split(TokioIo::new(server));
+    match tokio::try_join!(client, server) {
+        Ok((client, server)) => relay(TokioIo::new(client), TokioIo::new(server)).await,
+        Err(error) => tracing::debug!(%error, "a connection broke during its upgrade"),
+    }
+}
+
+async fn relay(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + AsyncWrite) {
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (mut from_server, mut to_server) = tokio::io::split(server);
     let input = async {
         let mut buffer = vec![0; INPUT_BUFFER_BYTES];
         loop {
@@ -42,6 +45,10 @@ pub async fn splice(client: OnUpgrade, server: OnUpgrade) {
     if let Err(error) = tokio::try_join!(input, output) {
         tracing::trace!(%error, "an upgraded connection broke");
     }
+    drop((from_server, to_server));
+    // Closing a socket with unread input resets it. A client that has not yet read the end of the output would report a failure.
+    let discarded = tokio::time::timeout(LINGER_TIMEOUT, tokio::io::copy(&mut from_client, &mut tokio::io::sink())).await;
+    tracing::trace!(?discarded, "an upgraded connection ended");
 }
 
 /// The ids of the execs whose stream broke. The docker CLI would take the end of such a stream for success.
@@ -58,5 +65,25 @@ impl BrokenExecs {
     #[must_use]
     pub fn contains(&self, id: &str) -> bool {
         self.0.lock().expect("the lock is not poisoned").iter().any(|broken| broken == id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::UnixStream;
+
+    #[tokio::test]
+    async fn unread_input_does_not_reset_a_client_that_reads_late() {
+        let (mut client, client_end) = UnixStream::pair().unwrap();
+        let (mut engine, engine_end) = UnixStream::pair().unwrap();
+        client.write_all(&[0; 2 * INPUT_BUFFER_BYTES]).await.unwrap();
+        client.shutdown().await.unwrap();
+        engine.write_all(b"output").await.unwrap();
+        drop(engine);
+        relay(client_end, engine_end).await;
+        let mut output = String::new();
+        client.read_to_string(&mut output).await.unwrap();
+        assert_eq!(output, "output");
     }
 }
