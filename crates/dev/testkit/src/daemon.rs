@@ -25,10 +25,15 @@ pub fn bin_dir() -> Result<PathBuf> {
         .context("swarm-agent is not built: `cargo build --workspace`")
 }
 
-/// Starts a background process in its own process group, with no input and its output appended to `log`.
+/// Starts a background process in its own session, with no input and its output appended to `log`.
+///
+/// The kernel divides CPU time among sessions first, see sched(7). In the session of the tests, all agents together would get the share
+/// of one container, and miss their deadlines.
 pub(crate) fn spawn_daemon(mut command: Command, log: &Path) -> Result<Child> {
     let file = OpenOptions::new().create(true).append(true).open(log).with_context(|| format!("could not open {}", log.display()))?;
-    command.process_group(0).stdin(Stdio::null()).stdout(File::try_clone(&file)?).stderr(file);
+    // SAFETY: `setsid` is async-signal-safe, and the closure allocates nothing.
+    unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
+    command.stdin(Stdio::null()).stdout(File::try_clone(&file)?).stderr(file);
     command.spawn().with_context(|| format!("could not start {:?}", command.get_program()))
 }
 
