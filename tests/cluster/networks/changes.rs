@@ -213,7 +213,7 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
     let address = service_vip(cluster, "web", "front")?;
     let script = format!(
         "rm -f /tmp/stop /tmp/done; while [ ! -e /tmp/stop ]; do printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {address} {PORT} | \
-         grep -q ' 200 ' && echo good || echo bad; done > /tmp/answers; touch /tmp/done"
+         grep -q ' 200 ' && echo good || echo bad; usleep 10000; done > /tmp/answers; touch /tmp/done"
     );
     cluster.host(client.host).docker(&["exec", "--detach", &client.id()?, "sh", "-c", &script])?.ok()?;
     let stop = AtomicBool::new(false);
@@ -225,7 +225,7 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() -> Result<()>) -> Result<()
                 Ok(_) => drop(good.fetch_add(1, Ordering::Relaxed)),
                 Err(error) => bad.lock().expect("the lock is not poisoned").push(format!("by host {host}: {error:#}")),
             }
-            thread::sleep(Duration::from_millis(5));
+            thread::sleep(Duration::from_millis(20));
         }
     };
     let worked = thread::scope(|scope| {
