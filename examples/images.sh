@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the example images from Debian packages, without a registry, and loads them into the engine at DOCKER_HOST.
+# Builds the example images from the packages of Debian 12, without a registry, and loads them into the engine at DOCKER_HOST.
 #
 #     sh examples/images.sh vote etcd       builds missing images and loads them
 #     sh examples/images.sh --make vote     only builds an archive for `docker load` in target/examples
@@ -9,7 +9,12 @@
 # is not needed. An archive is rebuilt only when its directory or this script changes.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-cache=${CARGO_TARGET_DIR:-$here/../target}/examples
+target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../target}")
+cache=$target/examples
+# The images are the same on every machine.
+release=bookworm
+archives=
+. "$here/../scripts/lib/debian.sh"
 PATH=$PATH:/usr/sbin:/sbin
 
 # Only maintainer scripts and installed systems need these dependencies.
@@ -23,31 +28,18 @@ fail() {
 	exit 1
 }
 
-# Runs apt with a private state directory in which nothing is installed. Works for any user.
-apt() {
-	mkdir -p "$cache/apt/archives/partial" "$cache/apt/lists/partial"
-	: >"$cache/apt/status"
-	if [ -f "$cache/apt/own-lists" ]; then set -- -o "Dir::State::lists=$cache/apt/lists" "$@"; fi
-	apt-get -q -o "Dir::State::status=$cache/apt/status" -o "Dir::Cache=$cache/apt" -o "APT::Sandbox::User=$(id -un)" \
-		-o Debug::NoLocking=1 -o APT::Install-Recommends=false --yes "$@" </dev/null
-}
-
-# Downloads packages with their dependencies. Uses the machine's package lists unless they are missing or outdated.
+# Downloads packages with their dependencies.
 download() {
-	apt --download-only install "$@" >"$cache/apt.log" 2>&1 && return
-	touch "$cache/apt/own-lists"
-	{ apt update && apt --download-only install "$@"; } >"$cache/apt.log" 2>&1 || {
-		tail -n 20 "$cache/apt.log" >&2
-		fail "apt could not download $*"
-	}
+	[ "$archives" ] || select_release $release || fail "apt could not read the package list of $release"
+	release_apt --download-only install "$@" || fail "apt could not download $*"
 }
 
 # Lists the .deb files to unpack, in a fixed order.
-archives() {
-	apt -s install "$@" | sed -n 's/^Inst \([^ ]*\) (\([^ ]*\) .*/\1 \2/p' | sort | while read -r package version; do
+list_archives() {
+	release_apt -s install "$@" | sed -n 's/^Inst \([^ ]*\) (\([^ ]*\) .*/\1 \2/p' | sort | while read -r package version; do
 		case " $(echo "$unused" | tr '\n' ' ') " in
 		*" ${package%%:*} "*) ;;
-		*) echo "$cache/apt/archives/${package%%:*}_$(echo "$version" | sed 's/:/%3a/')_"*.deb ;;
+		*) echo "$archives/${package%%:*}_$(echo "$version" | sed 's/:/%3a/')_"*.deb ;;
 		esac
 	done
 }
@@ -60,7 +52,7 @@ unpack() {
 	for directory in bin sbin lib lib64; do ln -s "usr/$directory" "$root/$directory"; done
 	ln -s /run "$root/var/run"
 	chmod 1777 "$root/tmp"
-	packages=$(archives "$@")
+	packages=$(list_archives "$@")
 	[ -n "$packages" ] || fail "apt names no packages for $*"
 	for package in $packages; do
 		dpkg-deb --fsys-tarfile "$package" | tar -x -C "$root" --keep-directory-symlink --no-same-owner \
@@ -94,7 +86,7 @@ write_archive() {
 	root=$2
 	work=$3
 	tar -C "$root" -c --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner . >"$work/layer.tar"
-	layer=$(sha256sum "$work/layer.tar" | cut -d ' ' -f 1)
+	layer=$(openssl dgst -sha256 -r "$work/layer.tar" | cut -d ' ' -f 1)
 	printf '{"architecture":"%s","os":"linux","config":%s,"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
 		"$(dpkg --print-architecture)" "$(cat "$here/images/$name/config.json")" "$layer" >"$work/config.json"
 	config=$(sha256sum "$work/config.json" | cut -d ' ' -f 1)
