@@ -6,12 +6,11 @@ set -eu
 
 # The build runs as the calling user, before the script becomes root.
 build() {
-	say "building"
+	say "building; the first time takes several minutes"
 	sh scripts/web.sh
-	SWARM_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug
-	# The first build is faster without incremental compilation.
-	[ -d "$SWARM_BIN_DIR/incremental" ] || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-	cargo build --quiet --locked --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy --package swarm-testkit
+	SWARM_BIN_DIR=${CARGO_TARGET_DIR:-target}/demo
+	cargo build --locked --profile demo --package swarm-cli --package swarm-agent --package swarm-manager --package swarm-proxy \
+		--package swarm-testkit
 }
 
 # Prints a swarm command and runs it. Arguments: host, arguments of swarm.
