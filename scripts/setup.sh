@@ -1,101 +1,136 @@
 #!/bin/sh
-# Installs the missing Debian packages for the build, the tests and the demo. The script is idempotent.
+# Installs the Debian packages that these groups need and the machine lacks. usage: setup.sh GROUP...
+#
+# `require_group` lists the groups. The group `hosts` also checks that the machine can run containers.
 set -eu
-
-# Debian's own cargo is too old, and fails with an error about the manifest.
-rust_needed=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
-for program in cargo rustc; do
-	found=$("$program" --version 2>/dev/null | cut -d ' ' -f 2)
-	if ! printf '%s\n' "$rust_needed" "${found:-0}" | sort --check=quiet --version-sort; then
-		echo "setup: Swarm needs Rust $rust_needed or later, and $program is ${found:-missing}." >&2
-		echo "setup: Install rustup (https://rustup.rs, or \`apt install rustup\` from Debian 13 on), and run \`rustup default stable\`." >&2
-		exit 1
-	fi
-done
-
-# Each line has a command and the package that provides it.
-needed="
-cc gcc
-ld binutils
-dockerd docker.io
-docker docker.io
-docker-registry docker-registry
-nft nftables
-iptables iptables
-ip iproute2
-busybox busybox-static
-curl curl
-openssl openssl
-node nodejs
-npm npm
-skopeo skopeo
-chromium chromium
-certutil libnss3-tools
-cfssl golang-cfssl
-ps procps
-cgroupfs-mount cgroupfs-mount
-nsenter util-linux
-flock util-linux
-hostname hostname
-git git
-age age
-jq jq
-socat socat
-ssh openssh-client
-pebble pebble
-zstd zstd
-"
-
+cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
-
 packages=
-need() {
-	case " $packages " in
+needs_hosts=
+sudo=
+[ "$(id -u)" -eq 0 ] || sudo=sudo
+
+require_group() {
+	case $1 in
+	rust)
+		require cc:gcc /usr/include/stdio.h:libc6-dev /etc/ssl/certs/ca-certificates.crt:ca-certificates
+		;;
+	web)
+		require node:nodejs npm
+		;;
+	unit)
+		require git openssl script:bsdutils
+		;;
+	hosts)
+		needs_hosts=yes
+		require dockerd:docker.io nft:nftables iptables ip:iproute2 ps:procps hostname curl
+		# Debian 13 has split the client off.
+		if grep -qsx VERSION_CODENAME=bookworm /etc/os-release; then require docker:docker.io; else require docker:docker-cli; fi
+		# The images have no libraries, so Debian's plain busybox does not run in them.
+		if ! has busybox || ldd "$(command -v busybox)" >/dev/null 2>&1; then add busybox-static; fi
+		# dockerd starts no container without the parser.
+		if grep -qsx Y /sys/module/apparmor/parameters/enabled; then require apparmor_parser:apparmor; fi
+		;;
+	demo)
+		require openssl socat
+		;;
+	test)
+		require docker-registry skopeo chromium-headless-shell certutil:libnss3-tools cfssl:golang-cfssl pebble age zstd jq \
+			ssh:openssh-client mkfs.ext4:e2fsprogs
+		require_python ensurepip:python3-venv grpc:python3-grpcio websockets:python3-websockets
+		# Docker 20.10, the reference of the conformance checks, links this library.
+		ldconfig --print-cache | grep -qF libdevmapper.so || add libdevmapper1.02.1
+		;;
+	packages)
+		require xz:xz-utils
+		require_python ensurepip:python3-venv
+		;;
+	systemd)
+		require debootstrap systemd-nspawn:systemd-container dpkg-scanpackages:dpkg-dev ssh:openssh-client
+		;;
+	emulator)
+		require qemu-system-x86_64:qemu-system-x86
+		;;
+	fuzz)
+		require g++
+		;;
+	bench)
+		require etcd:etcd-server etcdctl:etcd-client
+		;;
+	bench-proxy)
+		require haproxy h2load:nghttp2-client
+		;;
+	*) fail "there is no group $1" ;;
+	esac
+}
+
+fail() {
+	printf 'setup: %s\n' "$@" >&2
+	exit 1
+}
+
+has() {
+	case $1 in
+	/*) [ -e "$1" ] ;;
+	*) command -v "$1" >/dev/null ;;
+	esac
+}
+
+add() {
+	case "$packages " in
 	*" $1 "*) ;;
 	*) packages="$packages $1" ;;
 	esac
 }
 
-while read -r command package; do
-	[ -n "$command" ] || continue
-	command -v "$command" >/dev/null 2>&1 || need "$package"
-done <<EOF
-$needed
-EOF
+# Each argument is a command or a path, and after a colon its package if that has another name.
+require() {
+	for item; do has "${item%:*}" || add "${item#*:}"; done
+}
 
-# Debian's plain busybox is dynamically linked and lacks applets that the test images need.
-if command -v busybox >/dev/null 2>&1 && ! busybox --list 2>/dev/null | grep -qx httpd; then
-	need busybox-static
-fi
-# The docker-py test creates a virtual environment with Debian's Python.
-/usr/bin/python3 -c "import ensurepip, venv" 2>/dev/null || need python3-venv
-# The proxy's tests run these clients and servers.
-/usr/bin/python3 -c "import grpc" 2>/dev/null || need python3-grpcio
-/usr/bin/python3 -c "import websockets" 2>/dev/null || need python3-websockets
-# Crates with C code need the libc headers.
-[ -e /usr/include/stdio.h ] || need libc6-dev
+# Like `require`, for modules of Debian's own Python.
+require_python() {
+	for item; do /usr/bin/python3 -c "import ${item%:*}" 2>/dev/null || add "${item#*:}"; done
+}
 
-as_root=
-if [ "$(id -u)" -ne 0 ]; then
-	as_root=sudo
-fi
+# Debian's own cargo is too old, and fails with an error about the manifest.
+check_rust() {
+	needed=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+	for program in cargo rustc; do
+		found=$("$program" --version 2>/dev/null | cut -d ' ' -f 2)
+		printf '%s\n' "$needed" "${found:-0}" | sort --check=quiet --version-sort && continue
+		[ ! "${SUDO_USER:-}" ] || echo "setup: sudo hides the Rust of $SUDO_USER. Run make without sudo; it asks when it needs root." >&2
+		fail "Swarm needs Rust $needed or later, and $program is ${found:-missing}." \
+			"Install rustup (https://rustup.rs, or \`apt install rustup\` from Debian 13 on), and run \`rustup default stable\`."
+	done
+}
 
-if [ -n "$packages" ]; then
-	command -v apt-get >/dev/null 2>&1 || {
-		echo "setup: apt-get is missing: install the equivalents of these Debian packages:$packages" >&2
-		exit 1
-	}
-	echo "setup: installing$packages"
-	export DEBIAN_FRONTEND=noninteractive
+can_become_root() {
+	[ ! "$sudo" ] || { has sudo && sudo true; }
+}
+
+install_packages() {
+	has apt-get || fail "apt-get is missing. Install the equivalents of these Debian packages:$packages"
+	echo "setup: installing these Debian packages and their dependencies:$packages"
+	can_become_root || fail "the installation needs root or sudo. Run as root: apt-get install --no-install-recommends$packages"
+	# A broken source of another vendor fails the update, and the installation may still work.
+	$sudo apt-get -q update || echo "setup: continuing with the package lists that could be updated" >&2
+	# A new machine often runs its automatic upgrades, which hold the lock.
 	# shellcheck disable=SC2086 # One argument for each package.
-	{
-		$as_root apt-get -q update
-		$as_root apt-get -q install --yes --no-install-recommends $packages
-	}
-fi
+	$sudo env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=600 install --yes --no-install-recommends $packages
+}
 
-# A machine without an init system may have no cgroups mounted, and dockerd needs them.
-if [ ! -e /sys/fs/cgroup/cgroup.controllers ] && [ ! -e /sys/fs/cgroup/pids/tasks ]; then
-	$as_root cgroupfs-mount
-fi
-echo "setup: all dependencies are installed"
+check_containers() {
+	missing="root or sudo"
+	can_become_root && missing=$($sudo sh scripts/lib/prepare_kernel.sh) && return
+	fail "this machine cannot run containers. It lacks $missing." \
+		"Root in a virtual machine or in a privileged container can. These need no container: make build, unit, sim, check and packages."
+}
+
+check_rust
+for group in rust "$@"; do require_group "$group"; done
+# The first check precedes the installation, which would be useless. Only the second has the tools for the network.
+[ ! "$needs_hosts" ] || check_containers
+[ "$packages" ] || exit 0
+install_packages
+[ ! "$needs_hosts" ] || check_containers

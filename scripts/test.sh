@@ -1,109 +1,93 @@
 #!/bin/sh
-# Builds and runs tests. usage: test.sh [unit]
+# Sets the machine up, builds, and runs the tests of one size. usage: test.sh unit|smoke|test
 #
-# `unit` runs those that need neither root nor daemons. ONLY=WORDS runs the tests and checks whose name contains WORDS,
-# REPEAT=N runs everything N times.
+#   ONLY=WORDS        runs the tests and checks whose name contains WORDS
+#   REPEAT=N          runs everything N times
+#   JOBS=N            runs N scenarios at a time
+#   ALLOW_SKIPS=yes   passes although the machine lacks the prerequisite of a check
+#   CHECK=yes         also runs `make check`, in the time that the checks on hosts leave
 set -eu
 cd "$(dirname "$0")/.."
-only=${ONLY:-}
-rounds=$(seq "${REPEAT:-1}")
-results=target/test-results
-mkdir -p "$results"
+. scripts/lib/build.sh
+programs=$target/debug
+flags="--repeat ${REPEAT:-1} ${JOBS:+--jobs $JOBS}"
+[ "${ALLOW_SKIPS:-}" != yes ] || flags="$flags --allow-skips"
+has_hosts=
 
-# Incremental compilation pays off only in a tree that is rebuilt often.
-ls target/debug/incremental/* >/dev/null 2>&1 || export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-
-# Runs a command, prints its output, and saves the output and the exit code under a name.
-run() {
-	name=$1
-	shift
-	{
-		code=0
-		"$@" 2>&1 || code=$?
-		echo "$code" >"$results/$name.code"
-	} | tee "$results/$name"
+run_unit() {
+	sh scripts/setup.sh unit
+	messages=$(step "build" build_tests)
+	# shellcheck disable=SC2086 # One argument for each flag.
+	printf '%s\n' "$messages" | step "run" "$programs/cluster-tests" $flags --crates --unit -- "${ONLY:-}"
 }
 
-if cargo nextest --version >/dev/null 2>&1; then
-	nextest=yes
-fi
+run_smoke() {
+	sh scripts/setup.sh hosts
+	keep_root
+	step "build the programs" build_programs
+	has_hosts=yes
+	step "run" run_on_hosts smoke:
+}
 
-unit() {
-	if [ "${nextest:-}" ]; then
-		run crates cargo nextest run --workspace --locked --no-tests pass --profile unit "$only"
+run_test() {
+	step "set up" sh scripts/setup.sh web unit hosts demo test
+	keep_root
+	# The downloads mostly wait for the network.
+	step "download tools and build images" download &
+	downloads=$!
+	step "build the web UI" sh scripts/web.sh
+	# A test runs `cargo metadata`, which must download nothing as root.
+	cargo fetch --locked
+	if [ "${ONLY:-}" ]; then
+		step "build the programs" build_programs
 	else
-		run crates cargo test --workspace --locked --no-fail-fast --lib --bins "$only" -- --skip as_root_
+		step "build the programs" build_optimized
+		programs=$optimized
 	fi
+	wait "$downloads" || [ "${ALLOW_SKIPS:-}" = yes ] || {
+		echo "test: a download has failed, see above. ALLOW_SKIPS=yes runs the checks that do not need it." >&2
+		exit 1
+	}
+	has_hosts=yes
+	compile_in_idle_time | step "run" run_on_hosts --crates -- "${ONLY:-}"
+	[ ! "${CHECK:-}" ] || grep -q 'make check$' "$steps"
 }
 
-everything() {
-	# Checks on hosts mostly wait for daemons, so they run in parallel with the other tests.
-	run hosts sh scripts/isolated.sh target/debug/cluster-tests "$only" &
-	if [ "${nextest:-}" ]; then
-		# The extra thread is for the simulation; see .config/nextest.toml.
-		run crates sh scripts/isolated.sh cargo nextest run --workspace --locked --no-tests pass \
-			--test-threads "$(($(nproc) + 1))" "$only"
-	else
-		run crates sh scripts/isolated.sh cargo test --workspace --locked --no-fail-fast "$only"
-	fi
-	wait
+# A background command would ignore SIGINT. A failed download does not stop the others.
+download() {
+	result=0
+	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd python-clients dockerode || result=$?
+	[ "$result" -le 1 ] || return "$result"
+	# shellcheck disable=SC2046 # One argument for each image.
+	env --default-signal sh examples/images.sh --make $(ls examples/images) && return "$result"
 }
 
-build() {
-	sh scripts/web.sh || return
-	# Always builds the whole workspace with tests. Different features would compile shared crates twice.
-	cargo build --profile test --workspace --locked --bins --tests || return
-	[ ! "$only" ] || return 0
-	cargo build --profile test --workspace --locked --bin swarm-manager --test worlds --config .config/optimized.toml || return
-	# The binaries are copied, because the next build restores the unoptimized ones.
-	export SWARM_BIN_DIR="$PWD/target/optimized"
-	install -D -t "$SWARM_BIN_DIR" target/debug/swarm target/debug/swarm-agent target/debug/swarm-manager target/debug/swarm-proxy \
-		target/debug/swarm-simulation target/debug/testbed
+# Prints Cargo's messages for the runner.
+build_tests() {
+	build_programs --tests --message-format json-render-diagnostics
 }
 
-# Lists each failure with the command that repeats it. Succeeds if there is none.
-summarize() {
-	failed=0
-	for name in "$@"; do
-		grep -h '^ *Summary' "$results/$name" || tail -n 1 "$results/$name"
-		[ "$(cat "$results/$name.code")" -eq 0 ] || failed=1
-	done
-	sed -n '/^ *Summary/,$ s/^ *[A-Z][A-Z-]* *\[[^]]*\] *\(([^)]*) *\)\{0,1\}[^ ]* \([^ ]*\)$/\2/p' "$results/crates" | sort -u |
-		while read -r test; do printf "FAILED: %s\n    make test ONLY='%s'\n" "$test" "$test"; done
-	[ "$1" = crates ] || grep -A 1 '^FAILED' "$results/hosts" || true
-	return "$failed"
+# The scenarios need only the programs, so the other tests compile beside them.
+compile_in_idle_time() (
+	cargo() { nice -n 19 cargo "$@"; }
+	step "build the tests" build_tests
+	[ ! "${CHECK:-}" ] || step "make check" nice -n 19 sh scripts/check.sh >&2
+)
+
+run_on_hosts() {
+	# Each container starts several Go programs, and these settings save a third of their CPU time.
+	export GOGC=400 GOMAXPROCS=1
+	# shellcheck disable=SC2086 # One argument for each flag.
+	SWARM_BIN_DIR=$programs sh scripts/isolated.sh "$programs/cluster-tests" $flags "$@"
 }
 
-status=0
-if [ "${1:-}" = unit ]; then
-	for _ in $rounds; do
-		unit
-		summarize crates || status=1
-	done
+finish() {
+	status=$?
+	[ ! "$has_hosts" ] || sh scripts/isolated.sh "$programs/testbed" clean
+	[ ! "${downloads:-}" ] || wait "$downloads" 2>/dev/null || true
+	print_steps
 	exit "$status"
-fi
-
-# The example images wait for package downloads, so they are built in the background.
-sh examples/images.sh --make $(ls examples/images) &
-images=$!
-build || {
-	wait "$images" || true
-	exit 1
 }
-wait "$images" || {
-	echo "test: the images of the examples could not be built, see above" >&2
-	exit 1
-}
-
-# Kills any running checks on hosts and removes their testbeds. unshare ignores SIGTERM and SIGINT.
-clean_up() {
-	pkill -KILL --pgroup 0 unshare || true
-	sh scripts/isolated.sh "$PWD/target/debug/testbed" clean
-}
-trap clean_up EXIT
-trap 'trap "" TERM; pkill -KILL --pgroup 0 unshare; kill 0; wait; exit 130' HUP INT TERM
-for _ in $rounds; do
-	everything
-	summarize hosts crates || status=1
-done
-exit "$status"
+trap finish EXIT
+trap 'exit 130' HUP INT TERM
+"run_$1"

@@ -5,10 +5,11 @@ cd "$(dirname "$0")/../web"
 task=${1:-build}
 
 command -v npm >/dev/null || {
-	echo "web: the UI needs Node 18 or later and npm; \`make setup\` installs them" >&2
+	echo "web: the UI needs Node 18 or later and npm; \`sh scripts/setup.sh web\` installs them" >&2
 	exit 1
 }
 if ! cmp -s package-lock.json node_modules/.installed; then
+	echo "web: downloading the packages of package-lock.json into web/node_modules"
 	npm ci --include dev --ignore-scripts --no-audit --no-fund --loglevel error
 	cp package-lock.json node_modules/.installed
 fi
@@ -17,6 +18,7 @@ fi
 # A new bundle recompiles the manager, so unchanged sources keep the old one.
 digest=$(find src index.html package-lock.json vite.config.js svelte.config.js -type f | sort | xargs sha256sum | sha256sum)
 if [ ! -e dist/index.html ] || ! grep -qsxF "$digest" node_modules/.built; then
+	echo "web: building the UI"
 	rm -f node_modules/.built
 	npm run --silent build
 	echo "$digest" >node_modules/.built

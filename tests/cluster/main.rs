@@ -11,16 +11,25 @@ mod one_host;
 mod operations;
 mod proxy;
 mod services;
+mod smoke;
 mod web;
 mod workloads;
 
 use std::process::ExitCode;
 
+use swarm_tests::scenario::Scenario;
+
 fn main() -> ExitCode {
+    swarm_tests::runner::main(&list_scenarios())
+}
+
+fn list_scenarios() -> Vec<Scenario> {
     // The longest scenarios come first, so that none of them runs alone at the end.
     let scenarios = [
         compatibility::conformance::scenarios,
         deployments::scenarios,
+        operations::examples::scenarios,
+        one_host::image_sharing::scenarios,
         workloads::scenarios,
         hosts::adoption::scenarios,
         proxy::scenarios,
@@ -32,13 +41,11 @@ fn main() -> ExitCode {
         networks::overlay::scenarios,
         networks::changes::scenarios,
         networks::views::scenarios,
-        operations::examples::scenarios,
         operations::demo::scenarios,
         faults::host_failures::scenarios,
         services::updates::scenarios,
         faults::reboots::scenarios,
         faults::failover::scenarios,
-        one_host::image_sharing::scenarios,
         one_host::remote_access::scenarios,
         one_host::cluster_containers::scenarios,
         membership::addresses::scenarios,
@@ -52,6 +59,7 @@ fn main() -> ExitCode {
         compatibility::docker_cli::scenarios,
         compatibility::swarm_cli::scenarios,
         hosts::scenarios,
+        smoke::scenarios,
         operations::doctor::scenarios,
         operations::metrics::scenarios,
         faults::clocks::scenarios,
@@ -74,6 +82,24 @@ fn main() -> ExitCode {
         services::stacks::scenarios,
         operations::golden::scenarios,
     ];
-    let scenarios: Vec<_> = scenarios.into_iter().flat_map(|of_module| of_module()).collect();
-    swarm_tests::runner::main(&scenarios)
+    scenarios.into_iter().flat_map(|of_module| of_module()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::process::Command;
+
+    /// `cargo test` hides the output of `eprintln!`, but not a direct write.
+    #[test]
+    fn cargo_test_says_what_it_leaves_out() {
+        let checks: usize = super::list_scenarios().iter().map(|scenario| scenario.select("").len()).sum();
+        let mut search = Command::new("git");
+        search
+            .args(["grep", "--no-index", "--exclude-standard", r#"^ *#\[ignore = "needs "#, "--", "*.rs"])
+            .current_dir(swarm_testkit::repository_root());
+        let ignored = swarm_testkit::run(search).unwrap().lines().unwrap().len();
+        let note = format!("{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test` runs them.");
+        writeln!(std::io::stderr(), "\nnote: {note}\n").unwrap();
+    }
 }

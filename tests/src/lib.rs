@@ -12,7 +12,7 @@ pub mod walkthrough;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -233,11 +233,4 @@ pub fn inspect_container(cluster: &Cluster, task: &Value) -> Result<(u8, Value)>
         }
     }
     bail!("no host has container {id}")
-}
-
-/// Returns a directory below `target/` for tools that tests install once.
-pub fn cache_dir() -> Result<PathBuf> {
-    let dir = bin_dir()?.join("../tmp");
-    fs::create_dir_all(&dir)?;
-    Ok(dir.canonicalize()?)
 }

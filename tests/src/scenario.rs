@@ -10,10 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use swarm_testkit::Cluster;
+use swarm_testkit::{Cluster, MissingPrerequisite};
 
 /// A check that takes longer has hung.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(1200);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// A named check on hosts.
 pub type Check<T> = (&'static str, fn(&T) -> Result<()>);
@@ -54,11 +54,6 @@ pub enum Outcome {
     /// The machine lacks a prerequisite, or an earlier check of the sequence failed.
     Skipped(String),
 }
-
-/// The machine lacks a prerequisite of a scenario, so its checks are skipped.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct MissingPrerequisite(pub String);
 
 /// Receives the name, the outcome and the duration of each check.
 pub type Report<'a> = &'a mut dyn FnMut(&'static str, Outcome, Duration);
@@ -129,12 +124,16 @@ fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: 
     let mut failed: Option<&'static str> = None;
     for (name, check) in checks {
         if let Some(failed) = failed.filter(|_| order == CheckOrder::Sequence) {
-            report(name, Outcome::Skipped(format!("it builds on \"{failed}\", which failed")), Duration::ZERO);
+            report(name, Outcome::Skipped(format!("it builds on \"{failed}\", which did not pass")), Duration::ZERO);
             continue;
         }
         let start = Instant::now();
         let outcome = match run_check(&fixture, *check) {
             Ok(()) => Outcome::Passed,
+            Err(error) if error.is::<MissingPrerequisite>() => {
+                failed = Some(name);
+                Outcome::Skipped(format!("{error:#}"))
+            }
             Err(error) => {
                 failed = Some(name);
                 let mut text = format!("{error:#}");
@@ -201,7 +200,7 @@ mod tests {
         let scenario = Scenario::new("numbers", CheckOrder::Sequence, || Ok(()), CHECKS);
         assert_eq!(scenario.select("three"), ["one", "two", "three"]);
         assert!(scenario.select("five").is_empty());
-        assert_eq!(outcomes(&scenario, "three")[2], r#"three: Skipped("it builds on \"two\", which failed")"#);
+        assert_eq!(outcomes(&scenario, "three")[2], r#"three: Skipped("it builds on \"two\", which did not pass")"#);
     }
 
     #[test]

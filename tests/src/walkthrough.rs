@@ -7,12 +7,11 @@
 //! A command in a `console wait` block is retried until its output matches. Every other command runs once and must succeed.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_testkit::{Cluster, Output, run_with_timeout, until};
+use swarm_testkit::{Cluster, MissingPrerequisite, Output, repository_root, run_with_timeout, target_dir, until};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
 /// How long a command of a `console wait` block is retried. Beside the other tests the examples run up to five times slower.
@@ -37,18 +36,12 @@ struct Step {
     wait: bool,
 }
 
-/// Returns the root directory of the repository.
-#[must_use]
-pub fn repository_root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is inside the repository")
-}
-
 /// Builds the examples' images unless the target directory has current ones.
 pub fn build_images(names: &[&str]) -> Result<()> {
     let mut command = Command::new("sh");
     command.arg(repository_root().join("examples/images.sh")).arg("--make").args(names).env("CARGO_TARGET_DIR", target_dir());
     // The packages of the largest images are two hundred megabytes.
-    run_with_timeout(command, Duration::from_secs(240), None)?.ok()?;
+    run_with_timeout(command, Duration::from_secs(240), None)?.ok().map_err(|error| MissingPrerequisite(format!("{error:#}")))?;
     Ok(())
 }
 
@@ -116,13 +109,6 @@ fn run_step(cluster: &Cluster, step: &Step) -> Result<Output> {
     command.env("CARGO_TARGET_DIR", target_dir());
     command.args(["-c", &format!("cd '{}'\n{}", repository_root().display(), step.command)]);
     run_with_timeout(command, COMMAND_TIMEOUT, None)
-}
-
-/// Returns Cargo's target directory.
-/// Returns the directory that holds `examples/NAME.tar`.
-#[must_use]
-pub fn target_dir() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository_root().join("target"), PathBuf::from)
 }
 
 /// Parses the commands of a README.

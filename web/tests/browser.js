@@ -15,7 +15,7 @@ export const ALL_BYTES_MAX = 400_000;
 export const SECTIONS = ["", ..."map stacks services routes nodes networks volumes secrets configs users audit".split(" ")];
 
 export function launch(...flags) {
-  const executablePath = execSync("command -v chromium", { encoding: "utf8" }).trim();
+  const executablePath = execSync("command -v chromium-headless-shell", { encoding: "utf8" }).trim();
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server", "--ignore-certificate-errors", ...flags] });
 }
 

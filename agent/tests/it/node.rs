@@ -20,9 +20,9 @@ use swarm_types::Role;
 const NOBODY: u32 = 65534;
 const ALREADY: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
 
-/// Not a test: the agents under test run this function as their manager process.
+/// The agents under test run this function as their manager process.
 #[tokio::test]
-#[ignore = "started by agents only"]
+#[ignore = "not a test: agents start it"]
 async fn the_manager_process() {
     run_fake_manager().await;
 }
@@ -131,10 +131,8 @@ async fn a_process_that_only_looks_like_the_manager_does_not_keep_it_from_starti
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_node_resumes_when_its_key_is_unsealed() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting requires root.
-    }
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);
     fixture.start().await;

@@ -4,7 +4,7 @@ use crate::benchmark::{Benchmark, Options, median, millis};
 use crate::report::Measurement;
 use anyhow::{Context, Result};
 use std::time::{Duration, Instant};
-use swarm_testkit::{BUSYBOX, Cluster, docker_client, run_with_timeout};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, run_with_timeout};
 
 pub(super) const BENCHMARK: Benchmark = Benchmark { name: "exec", title: "`docker exec` and `docker cp` on another node", run };
 
@@ -19,7 +19,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         .ok()?;
     cluster.wait_running("web", 1, TIMEOUT)?;
     let (_, id) = cluster.containers("web")?.pop().context("no container")?;
-    let docker = &[28, 20].into_iter().find_map(docker_client).context("no docker client")?.path;
+    let docker = &DockerRelease::Newest.client()?;
     let time = |number, script: &str| -> Result<Duration> {
         let mut command = cluster.host(number).command("bash");
         command.env("DOCKER", docker).env("DOCKER_HOST", cluster.agent(number).url()).args(["-ec", script]);

@@ -1,13 +1,13 @@
 //! Deploys stacks over the API port with each client.
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, SLEEP, WEB_1, docker_client, run};
+use swarm_testkit::{Cluster, DockerRelease, SLEEP, WEB_1, run};
 use swarm_tests::TIMEOUT;
 use swarm_tests::walkthrough::run_walkthrough;
 
 use super::shell::{User, admin, expect_output, leader_and_follower, outside_command, run_on_host, write_stack_file};
-use crate::compatibility::clients::ensure_dockerode;
-use crate::compatibility::docker_py::{PACKAGE, ensure_venv};
+use crate::compatibility::clients::find_dockerode;
+use crate::compatibility::docker_py::find_python;
 
 const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/access/clients");
 const GUIDE: &str = include_str!("../../../docs/guides/deploy-from-ci.md");
@@ -37,8 +37,8 @@ pub(super) fn guide_passes(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn libraries_deploy(cluster: &Cluster) -> Result<()> {
-    let python = ensure_venv("docker-py", &[PACKAGE])?;
-    let modules = ensure_dockerode()?;
+    let python = find_python()?;
+    let modules = find_dockerode()?;
     let user = User::deployer(cluster, "mail")?;
     let [leader, follower] = leader_and_follower(cluster)?;
     user.run_at(follower, &format!("'{}' '{CLIENTS}/deploy.py'", python.display()))?.ok()?;
@@ -58,7 +58,7 @@ pub(super) fn token_deploys_through_a_follower(cluster: &Cluster) -> Result<()> 
         run(command)
     };
     // Older docker clients cannot send a token.
-    let docker = docker_client(28).map_or("swarm".to_owned(), |client| client.path.display().to_string());
+    let docker = DockerRelease::Newest.client()?.display().to_string();
     let (_, instructions) = created.stderr.split_once("run:\n").with_context(|| format!("no instructions: {created}"))?;
     with_token(&instructions.replace("docker --context", &format!("{docker} --context")))?.ok()?;
     with_token("docker --context prod stack ls")?.fails_with("needs a client certificate or a token")?;

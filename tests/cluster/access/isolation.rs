@@ -2,7 +2,7 @@
 //! admission hides nothing.
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{Cluster, WEB_1, WEB_2};
+use swarm_testkit::{Cluster, DockerRelease, WEB_1, WEB_2};
 use swarm_tests::services::{TaskContainer, create, remove, swarm, swarm_stdout, wait_for_container};
 use swarm_tests::{TIMEOUT, text_at};
 
@@ -32,7 +32,7 @@ pub(super) fn nodes_isolate_a_stack(cluster: &Cluster) -> Result<()> {
 }
 
 fn switch_to_newer_engine(cluster: &Cluster) -> Result<()> {
-    let binaries = crate::compatibility::newer_engine::fetch_engine()?;
+    let binaries = DockerRelease::Newest.engine_dir()?;
     let host = cluster.host(WORKER);
     let archive = host.dir().join("images.tar").display().to_string();
     host.docker(&["save", "--output", &archive, WEB_1, WEB_2])?.ok()?;

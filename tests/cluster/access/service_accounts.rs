@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use swarm_testkit::{Cluster, Output, SLEEP};
-use swarm_tests::walkthrough::{build_images, target_dir};
+use swarm_testkit::{Cluster, Output, SLEEP, target_dir};
+use swarm_tests::walkthrough::build_images;
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
 
 use super::WORKER;

@@ -1,21 +1,15 @@
 //! Runs unmodified third-party clients on one host. The host has a service and a standalone container on the network `shared`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1, run_with_timeout};
+use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1, run_with_timeout, target_dir, tool_dir};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::{LONG_TIMEOUT, TIMEOUT, cache_dir, text_at, walkthrough::build_images};
-
-use crate::compatibility::docker_py::{self, INSTALL_TIMEOUT, ensure_venv, lock_installation};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at, walkthrough::build_images};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/compatibility/clients");
-const ANSIBLE_PACKAGES: &[&str] = &["ansible-core==2.18.6", "Jinja2==3.1.6", "requests==2.32.3", "urllib3==2.4.0", docker_py::PACKAGE];
-/// This package contains `community.docker` among a hundred other collections.
-const ANSIBLE_COLLECTIONS: &str = "ansible==11.6.0";
 
 const CHECKS: &[Check<Cluster>] = &[
     ("Prometheus discovers tasks, services, nodes and containers", prometheus),
@@ -46,27 +40,13 @@ fn docker(cluster: &Cluster, line: &str) -> Result<String> {
 fn run_client(cluster: &Cluster, script: &str) -> Result<String> {
     let mut command = cluster.host(1).command("sh");
     command.args(["-ec", script]).env("DOCKER_HOST", cluster.agent(1).url()).env("HOME", cluster.host(1).dir());
-    command.env("FILES", FILES).env("CACHE", cache_dir()?).env("LC_ALL", "C.UTF-8");
+    command.env("FILES", FILES).env("TARGET", target_dir()).env("LC_ALL", "C.UTF-8");
     run_with_timeout(command, 2 * LONG_TIMEOUT, None)?.ok()
-}
-
-/// Runs `script` in `directory`, unless it has installed this `version` there before.
-fn install_once(directory: &Path, version: &str, script: &str) -> Result<()> {
-    let _lock = lock_installation(directory)?;
-    let mark = directory.join("installed");
-    if !fs::read_to_string(&mark).is_ok_and(|installed| installed == version) {
-        fs::create_dir_all(directory)?;
-        let mut command = Command::new("sh");
-        command.args(["-ec", script]).current_dir(directory).env("FILES", FILES);
-        run_with_timeout(command, INSTALL_TIMEOUT, None)?.ok()?;
-        fs::write(mark, version)?;
-    }
-    Ok(())
 }
 
 fn prometheus(cluster: &Cluster) -> Result<()> {
     build_images(&["prometheus"])?;
-    run_client(cluster, r#"docker load --input "$CACHE/../examples/prometheus.tar""#)?;
+    run_client(cluster, r#"docker load --input "$TARGET/examples/prometheus.tar""#)?;
     let job = |name: &str, kind: &str, mut discovery: serde_json::Value| {
         (discovery["host"], discovery["refresh_interval"]) = ("unix:///docker.sock".into(), "2s".into());
         json!({"job_name": name, kind: [discovery]})
@@ -108,24 +88,17 @@ fn skopeo(cluster: &Cluster) -> Result<()> {
 }
 
 /// Returns the value for `NODE_PATH`.
-pub(crate) fn ensure_dockerode() -> Result<PathBuf> {
-    let install = r#"cp "$FILES"/package*.json .; npm ci --omit optional --ignore-scripts --no-audit --no-fund"#;
-    install_once(&cache_dir()?.join("dockerode"), include_str!("clients/package-lock.json"), install)?;
-    Ok(cache_dir()?.join("dockerode/node_modules"))
+pub(crate) fn find_dockerode() -> Result<PathBuf> {
+    Ok(tool_dir("dockerode")?.join("node_modules"))
 }
 
 fn dockerode(cluster: &Cluster) -> Result<()> {
-    run_client(cluster, &format!(r#"NODE_PATH='{}' node "$FILES/drive.js""#, ensure_dockerode()?.display())).map(drop)
+    run_client(cluster, &format!(r#"NODE_PATH='{}' node "$FILES/drive.js""#, find_dockerode()?.display())).map(drop)
 }
 
 fn ansible(cluster: &Cluster) -> Result<()> {
-    ensure_venv("ansible", ANSIBLE_PACKAGES)?;
-    let collections = "'ansible_collections/community/docker/*' 'ansible_collections/community/library_inventory*'";
-    let install = format!("bin/python -m pip download --no-deps {ANSIBLE_COLLECTIONS}; busybox unzip -oq *.whl {collections}; rm *.whl");
-    install_once(&cache_dir()?.join("ansible"), ANSIBLE_COLLECTIONS, &install)?;
-    let play =
-        r#"cd "$CACHE/ansible"; ANSIBLE_COLLECTIONS_PATH=. ANSIBLE_PIPELINING=1 bin/python -m ansible playbook "$FILES/playbook.yml""#;
-    run_client(cluster, play).map(drop)
+    let play = r#"ANSIBLE_COLLECTIONS_PATH=. ANSIBLE_PIPELINING=1 bin/python -m ansible playbook "$FILES/playbook.yml""#;
+    run_client(cluster, &format!("cd '{}'; {play}", tool_dir("python-clients")?.display())).map(drop)
 }
 
 fn a_reused_address_stays_with_its_holder(cluster: &Cluster) -> Result<()> {

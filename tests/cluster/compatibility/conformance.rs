@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use script::Case;
 use side::Side;
 use std::time::Instant;
-use swarm_testkit::{AgentOptions, AgentProcess, Testbed};
+use swarm_testkit::{AgentOptions, AgentProcess, DockerRelease, Testbed};
 use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -65,6 +65,12 @@ impl Fixture for Setup {
 impl Setup {
     fn up() -> Result<Self> {
         let testbed = Testbed::up(2)?;
+        // The cases record the differences from one release, whichever the machine has.
+        let engine = DockerRelease::Oldest.engine_dir()?;
+        for host in testbed.hosts() {
+            host.stop_dockerd()?;
+            host.start_dockerd_from(Some(&engine), &[])?;
+        }
         let agent = AgentProcess::start(testbed.host(1), AgentOptions::default())?;
         let ours = Side::new(testbed.host(1), agent.socket())?;
         let docker = Side::new(testbed.host(2), testbed.host(2).docker_socket())?;

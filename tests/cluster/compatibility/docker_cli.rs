@@ -1,4 +1,4 @@
-//! Tests the unmodified docker CLI against our socket: Debian 12's version, and a newer one if it is installed.
+//! Tests the unmodified docker CLI against our socket: version 20.10, and the newest one.
 
 mod nodes;
 mod passthrough;
@@ -8,16 +8,18 @@ mod swarm;
 mod tls;
 mod versions;
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{Cluster, DockerClient, Output, docker_client, run, run_with_input};
-use swarm_tests::scenario::{Check, CheckOrder, Fixture, MissingPrerequisite, Scenario};
+use swarm_testkit::{Cluster, DockerRelease, Output, run, run_with_input};
+use swarm_tests::scenario::{Check, CheckOrder, Fixture, Scenario};
 
 /// A docker client and hosts that are not yet in a swarm.
 struct Setup {
     cluster: Cluster,
-    client: &'static DockerClient,
+    release: DockerRelease,
+    client: PathBuf,
 }
 
 impl Fixture for Setup {
@@ -27,19 +29,18 @@ impl Fixture for Setup {
 }
 
 impl Setup {
-    fn up(major: u32, hosts: u8) -> Result<Self> {
-        let client = docker_client(major).ok_or_else(|| MissingPrerequisite(format!("the machine has no docker client {major}")))?;
-        Ok(Self { cluster: Cluster::up(hosts)?, client })
+    fn up(release: DockerRelease, hosts: u8) -> Result<Self> {
+        Ok(Self { release, client: release.client()?, cluster: Cluster::up(hosts)? })
     }
 
     /// Runs the client on a host.
     fn docker(&self, number: u8, args: &[&str]) -> Result<Output> {
-        self.cluster.agent(number).docker_with(self.client, args)
+        self.cluster.agent(number).docker_with(&self.client, args)
     }
 
     /// Like [`Setup::docker`], with standard input.
     fn docker_with_input(&self, number: u8, args: &[&str], input: &[u8]) -> Result<Output> {
-        let mut command = self.cluster.host(number).docker_command(self.client, &self.cluster.agent(number).url());
+        let mut command = self.cluster.host(number).docker_command(&self.client, &self.cluster.agent(number).url());
         command.args(args);
         run_with_input(command, input)
     }
@@ -54,7 +55,7 @@ impl Setup {
     /// Checks that the client failed because the object does not exist. Older clients print their own message.
     fn expect_not_found(&self, output: &Output, kind: &str, name: &str) -> Result<()> {
         ensure!(output.code() == Some(1), "{output}");
-        if self.client.version.0 <= 20 {
+        if self.release == DockerRelease::Oldest {
             output.fails_with(&format!("Error: No such {kind}: {name}"))
         } else {
             output.fails_with(&format!("Error response from daemon: {kind} {name} not found"))
@@ -68,7 +69,7 @@ impl Setup {
 
     fn shell(&self, number: u8) -> Command {
         let mut command = self.cluster.host(number).command("sh");
-        command.env("DOCKER", &self.client.path).env("DOCKER_HOST", self.cluster.agent(number).url());
+        command.env("DOCKER", &self.client).env("DOCKER_HOST", self.cluster.agent(number).url());
         command
     }
 }
@@ -105,10 +106,10 @@ const ENGINE: &[Check<Setup>] = &[
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
-        Scenario::new("docker cli 20 on a cluster", CheckOrder::Sequence, || Setup::up(20, 2), CLUSTER),
-        Scenario::new("docker cli 28 on a cluster", CheckOrder::Sequence, || Setup::up(28, 2), CLUSTER),
-        Scenario::new("docker cli 20 on the engine", CheckOrder::Sequence, || Setup::up(20, 1), ENGINE),
-        Scenario::new("docker cli 28 on the engine", CheckOrder::Sequence, || Setup::up(28, 1), ENGINE),
+        Scenario::new("oldest docker cli on a cluster", CheckOrder::Sequence, || Setup::up(DockerRelease::Oldest, 2), CLUSTER),
+        Scenario::new("newest docker cli on a cluster", CheckOrder::Sequence, || Setup::up(DockerRelease::Newest, 2), CLUSTER),
+        Scenario::new("oldest docker cli on the engine", CheckOrder::Sequence, || Setup::up(DockerRelease::Oldest, 1), ENGINE),
+        Scenario::new("newest docker cli on the engine", CheckOrder::Sequence, || Setup::up(DockerRelease::Newest, 1), ENGINE),
     ]
 }
 

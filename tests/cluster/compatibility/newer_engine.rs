@@ -1,13 +1,9 @@
 //! Tests a node with Debian's newest engine, whose API and network driver calls differ, next to a node with the machine's engine.
 
-use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{Cluster, Output, Request, Role, Testbed, WEB_1, run_with_timeout};
-use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
+use swarm_testkit::{Cluster, DockerRelease, Request, Role, Testbed, WEB_1};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{
     LONG_TIMEOUT, TIMEOUT, create_service, remove_service,
     services::{TaskContainer, inspect},
@@ -19,8 +15,6 @@ use super::host_access;
 /// Port of the web image, and the one that the mesh publishes for it.
 const PORT: u16 = 8080;
 const PUBLISHED_PORT: u16 = 18_082;
-/// The download is about sixty megabytes.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(240);
 
 const CHECKS: &[Check<Cluster>] = &[
     ("tasks of both engines reach each other on two networks, by address and name", tasks_reach_each_other),
@@ -42,7 +36,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 /// Starts a manager on the machine's engine and a worker on the newer engine.
 pub(crate) fn mixed_cluster() -> Result<Cluster> {
-    let binaries = fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let binaries = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(2)?;
     testbed.host(2).stop_dockerd()?;
     testbed.host(2).start_dockerd_from(Some(&binaries), &[])?;
@@ -90,15 +84,6 @@ fn set_up() -> Result<Cluster> {
     create_service(&cluster, 1, &spec())?;
     cluster.wait_running("web", 2, LONG_TIMEOUT)?;
     Ok(cluster)
-}
-
-/// Returns the directory with the engine's binaries, which the first call downloads.
-pub(crate) fn fetch_engine() -> Result<PathBuf> {
-    let directory = swarm_tests::cache_dir()?.join("newer-engine");
-    let mut command = Command::new("sh");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&directory);
-    run_with_timeout(command, FETCH_TIMEOUT, None).and_then(Output::ok)?;
-    Ok(directory)
 }
 
 /// One task on each host, on two networks and the mesh.

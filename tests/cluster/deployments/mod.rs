@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, Output, docker_client, run, run_with_timeout};
+use swarm_testkit::{Cluster, DockerRelease, Output, run, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{expect_lines, swarm_stdout, words};
 use swarm_tests::walkthrough::{build_images, run_walkthrough};
@@ -103,8 +103,8 @@ impl<'a> TestStack<'a> {
     }
 
     pub(crate) fn docker(&self, line: &str) -> Result<Output> {
-        let client = [28, 20].into_iter().find_map(docker_client).context("no docker client: run scripts/setup.sh")?;
-        run_with_timeout(self.command(&format!("'{}' {line}", client.path.display())), LONG_TIMEOUT, None)
+        let client = DockerRelease::Newest.client()?;
+        run_with_timeout(self.command(&format!("'{}' {line}", client.display())), LONG_TIMEOUT, None)
     }
 
     /// `expected` has the number and the outcome of each revision, the newest first.

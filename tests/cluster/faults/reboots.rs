@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, Host, Request, SLEEP, Testbed, WEB_1};
+use swarm_testkit::{Cluster, DockerRelease, Host, Request, SLEEP, Testbed, WEB_1};
 use swarm_tests::networks::wait_until_tasks_connect;
 use swarm_tests::scenario::{Check, CheckOrder, Fixture, Scenario};
 use swarm_tests::services::{create, format_tasks, remove, swarm_stdout, wait_for_container, wait_for_replacement};
@@ -26,7 +26,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 struct Hosts {
     cluster: Cluster,
-    newer_engine: Option<PathBuf>,
+    newer_engine: PathBuf,
 }
 
 impl Fixture for Hosts {
@@ -37,7 +37,7 @@ impl Fixture for Hosts {
 
 impl Hosts {
     fn start_dockerd(&self, number: u8) -> Result<()> {
-        self.cluster.host(number).start_dockerd_from(self.newer_engine.as_deref().filter(|_| number == 2), &[])
+        self.cluster.host(number).start_dockerd_from((number == 2).then_some(&self.newer_engine), &[])
     }
 
     fn docker(&self, number: u8, line: &str) -> Result<String> {
@@ -58,11 +58,10 @@ impl Hosts {
 }
 
 fn set_up() -> Result<Hosts> {
-    let newer_engine =
-        crate::compatibility::newer_engine::fetch_engine().inspect_err(|error| println!("both hosts use one engine: {error:#}")).ok();
+    let newer_engine = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(2)?;
     testbed.host(2).stop_dockerd()?;
-    testbed.host(2).start_dockerd_from(newer_engine.as_deref(), &[])?;
+    testbed.host(2).start_dockerd_from(Some(&newer_engine), &[])?;
     let hosts = Hosts { cluster: Cluster::on(testbed)?.form(1, 1)?, newer_engine };
     hosts.docker(1, "network create -d overlay --attachable plain")?;
     hosts.docker(1, "network create -d overlay --attachable --opt encrypted secure")?;

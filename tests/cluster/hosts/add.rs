@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{Cluster, docker_client};
+use swarm_testkit::{Cluster, DockerRelease};
 use swarm_tests::TIMEOUT;
 
 use super::laptop::{expect_no_processes, on_laptop};
@@ -92,7 +92,7 @@ pub(super) fn three_hosts_form_a_swarm(cluster: &Cluster) -> Result<()> {
         ensure!(spec["Role"] == "manager" && spec["Labels"] == json!({"zone": "a", "swarm.ssh": format!("ops@h{number}")}), "{spec}");
     }
     // Older docker clients refuse the path of a socket in an ssh address.
-    for client in docker_client(28).iter().map(|client| client.path.display().to_string()).chain(["swarm".into()]) {
+    for client in [DockerRelease::Newest.client()?.display().to_string(), "swarm".into()] {
         let nodes = on_laptop(cluster, &format!("{client} --context swarm node ls --quiet"))?.lines()?;
         ensure!(nodes.len() == 3, "{nodes:?}");
     }

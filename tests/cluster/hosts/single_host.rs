@@ -1,11 +1,9 @@
 //! Adopts a Docker swarm of one host, which has the newer engine, autolock and no working `ssh`.
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster, Output, Testbed, WEB_1, run_with_timeout};
-use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Output, Testbed, WEB_1, run_with_timeout};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
-
-use crate::compatibility::newer_engine::fetch_engine;
 
 /// Our first task would get this address.
 const FIXED_ADDRESS: &str = "10.44.9.2";
@@ -22,7 +20,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 fn set_up() -> Result<Cluster> {
-    let binaries = fetch_engine().map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let binaries = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(1)?;
     testbed.host(1).stop_dockerd()?;
     testbed.host(1).start_dockerd_from(Some(&binaries), &["--label", "rack=r1"])?;

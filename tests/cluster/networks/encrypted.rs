@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
-use swarm_testkit::{Capture, Cluster, Process, Request, WEB_1, until};
+use swarm_testkit::{Capture, Cluster, Process, Request, Testbed, WEB_1, until};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{
     LONG_TIMEOUT, TIMEOUT, create_service, remove_service,
@@ -34,7 +34,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 fn set_up() -> Result<Cluster> {
-    let cluster = Cluster::formed(1, 1)?;
+    let cluster = Cluster::with_faults(Testbed::up(2)?)?.form(1, 1)?;
+    // The worker has the userspace tunnel on every machine. The manager has the kernel's WireGuard where that exists.
+    cluster.faults(2).hide_wireguard()?;
     cluster.docker(1, &["network", "create", "--driver", "overlay", "--opt", "encrypted", "sealed"])?.ok()?;
     cluster.docker(1, &["network", "create", "--driver", "overlay", "plain"])?.ok()?;
     for network in ["sealed", "plain"] {
@@ -184,10 +186,7 @@ fn tunnel_process(cluster: &Cluster, number: u8) -> Option<Process> {
 }
 
 fn a_dead_tunnel_leaks_nothing(cluster: &Cluster) -> Result<()> {
-    let Some(process) = tunnel_process(cluster, 2) else {
-        println!("the kernel has WireGuard: not checked");
-        return Ok(());
-    };
+    let process = tunnel_process(cluster, 2).context("no tunnel process")?;
     let wire = cluster.testbed().capture()?;
     let (one, two) = task_pair(cluster, "on-sealed")?;
     let plain_pair = task_pair(cluster, "on-plain")?;
@@ -212,11 +211,6 @@ fn a_dead_tunnel_leaks_nothing(cluster: &Cluster) -> Result<()> {
 /// A node without kernel or userspace WireGuard rejects the task with the reason and sends no plaintext.
 fn a_node_without_wireguard_rejects_the_task(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
-    let kernel_probe = host.sh("ip link add probe type wireguard && ip link del probe")?;
-    if kernel_probe.status.success() {
-        println!("this kernel has WireGuard, so a host without TUN devices can encrypt: not checked");
-        return Ok(());
-    }
     remove_service(cluster, 1, "on-sealed")?;
     cluster.until("the tunnel is gone", TIMEOUT, || {
         let namespaces = host.sh("ls /run/netns")?.lines()?;

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{BUSYBOX, Cluster, Output, Request, SLEEP, run_with_timeout};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Output, Request, SLEEP, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_api_error, remove_service, text_at};
 
-use crate::compatibility::newer_engine::{fetch_engine, mixed_cluster};
+use crate::compatibility::newer_engine::mixed_cluster;
 
 const MANAGER: u8 = 1;
 const WORKER: u8 = 2;
@@ -167,7 +167,7 @@ fn local_network_stays_apart(cluster: &Cluster) -> Result<()> {
 
 /// The manager's project creates the network, and the worker's project uses it as an external one.
 fn compose_converges(cluster: &Cluster) -> Result<()> {
-    let program = fetch_engine()?.join("docker-compose");
+    let program = DockerRelease::Newest.client_dir()?.join("docker-compose");
     let compose = |host: u8, line: &str| {
         let network = match host {
             MANAGER => json!({"name": "shop", "driver": "overlay", "attachable": true}),

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use swarm_testkit::{BUSYBOX, Cluster, Output, WEB_1};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Output, WEB_1};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_stdout};
 
@@ -164,7 +164,7 @@ fn lists_are_in_order(cluster: &Cluster) -> Result<()> {
 }
 
 fn compose(cluster: &Cluster, script: &str) -> Result<Output> {
-    let binary = crate::compatibility::newer_engine::fetch_engine()?.join("docker-compose");
+    let binary = DockerRelease::Newest.client_dir()?.join("docker-compose");
     sh(cluster, &format!("compose() {{ {} --progress quiet \"$@\"; }}; {script}", binary.display()))
 }
 

@@ -3,8 +3,8 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, Cluster, Host, Output, Testbed, run_with_timeout};
-use swarm_tests::scenario::{Check, CheckOrder, MissingPrerequisite, Scenario};
+use swarm_testkit::{AgentOptions, Cluster, DockerRelease, Host, Output, Testbed, run_with_timeout};
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{remove, service, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
 
@@ -50,8 +50,7 @@ fn trusting_workers(cluster: &Cluster, check: impl FnOnce(&Cluster) -> Result<()
 
 /// Each agent has the default sockets and an empty configuration file.
 fn with_default_settings() -> Result<Cluster> {
-    let binaries = crate::compatibility::newer_engine::fetch_engine()
-        .map_err(|error| MissingPrerequisite(format!("could not fetch a newer engine: {error:#}")))?;
+    let binaries = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(3)?;
     testbed.host(3).stop_dockerd()?;
     testbed.host(3).start_dockerd_from(Some(&binaries), &["--feature=containerd-snapshotter", "--storage-driver=overlayfs"])?;

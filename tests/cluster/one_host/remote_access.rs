@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, Host, Output, Testbed, bin_dir, docker_client, run};
+use swarm_testkit::{AgentOptions, BUSYBOX, Cluster, DockerRelease, Host, Output, Testbed, bin_dir, run};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, wait_for_container};
 use swarm_tests::{TIMEOUT, expect_stdout, text_at};
@@ -50,9 +50,11 @@ fn set_up() -> Result<Cluster> {
 
 /// Returns a shell on a host in which `$DOCKER` is the oldest client, `$NEW_DOCKER` the newest, and `$SWARM` ours.
 pub(crate) fn shell(cluster: &Cluster, number: u8, script: &str) -> Result<Command> {
-    let [old, new] = [[20, 28], [28, 20]].map(|majors| majors.into_iter().find_map(docker_client).context("no docker client"));
     let mut command = cluster.host(number).command("sh");
-    command.env("DOCKER", &old?.path).env("NEW_DOCKER", &new?.path).env("SWARM", bin_dir()?.join("swarm"));
+    command
+        .env("DOCKER", DockerRelease::Oldest.client()?)
+        .env("NEW_DOCKER", DockerRelease::Newest.client()?)
+        .env("SWARM", bin_dir()?.join("swarm"));
     command.env("DOCKER_HOST", cluster.agent(number).url()).env("DIR", cluster.host(number).dir());
     command.args(["-ec", &format!("cd $DIR; {script}")]);
     Ok(command)

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, AgentProcess, Cluster, HEALTH, METRICS_PORT, Request, Testbed};
+use swarm_testkit::{AgentOptions, AgentProcess, Cluster, HEALTH, METRICS_PORT, Request, Testbed, repository_root};
 use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout, wait_for_container};
-use swarm_tests::walkthrough::{load_image, repository_root, run_walkthrough};
+use swarm_tests::walkthrough::{load_image, run_walkthrough};
 
 const AGENT: &str = "/metrics";
 const MANAGER: &str = "/metrics/manager";

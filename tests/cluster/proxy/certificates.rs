@@ -111,7 +111,7 @@ fn the_key_is_only_in_the_backup(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Needs a Pebble with ARI and profiles, which `tests/system/acme_renewal.sh` provides.
+/// Needs a Pebble with ARI and profiles, which `make test-long PART=acme` provides.
 pub(super) fn renewal_follows_ari(cluster: &Cluster) -> Result<()> {
     with_pebble(cluster, |pebble| {
         add_route(cluster, "ari.test", cluster.host(2).ip())?;

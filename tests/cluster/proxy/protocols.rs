@@ -71,7 +71,7 @@ fn load_in_browser(cluster: &Cluster, node: u8, url: &str) -> Result<String> {
     host.sh(&format!("certutil -A -n routes -t C,, -d 'sql:{}' -i '{}'", trust_store.display(), root_file(cluster).display()))?.ok()?;
     // Chromium cancels its requests when a network device changes, so it runs outside. It needs a /proc that shows its processes.
     let mut command = cluster.testbed().outside_command("unshare");
-    command.args(["--pid", "--kill-child", "--mount-proc", "chromium", "--headless", "--disable-gpu", "--disable-dev-shm-usage"]);
+    command.args(["--pid", "--kill-child", "--mount-proc", "chromium-headless-shell", "--disable-gpu", "--disable-dev-shm-usage"]);
     // The tests run as root, for which Chromium has no sandbox.
     command.arg("--no-sandbox").arg(format!("--host-resolver-rules=MAP *.example.com {}, MAP * ~NOTFOUND", cluster.host(node).ip()));
     command.args(["--dump-dom", url]).env("HOME", home);

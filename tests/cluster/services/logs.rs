@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster, Process, docker_client};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Process};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, remove, swarm, update, words};
 use swarm_tests::{TIMEOUT, expect_stderr, expect_stdout, node_id, text_at};
@@ -124,7 +124,7 @@ impl LogFollower {
         let follow = [&["service", "logs", "--follow"], flags, &[service]].concat();
         let mut ours = cluster.agent(1).swarm_command()?;
         ours.args(&follow);
-        let client = docker_client(20).context("no docker client")?;
+        let client = &DockerRelease::Oldest.client()?;
         let mut dockers = cluster.host(2).docker_command(client, &cluster.agent(2).url());
         dockers.args(&follow);
         Ok([Self::start(cluster, &format!("{service}-ours"), ours)?, Self::start(cluster, &format!("{service}-dockers"), dockers)?])

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::time::Duration;
-use swarm_testkit::{Cluster, docker_client};
+use swarm_testkit::{Cluster, DockerRelease};
 use swarm_tests::expect_stdout;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
@@ -124,9 +124,9 @@ fn both_clients_deploy_the_same_tasks(cluster: &Cluster) -> Result<()> {
     let deploy = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"];
     cluster.swarm(1, &deploy)?.ok()?;
     let first = cluster.wait_running("turns_app", 1, TIMEOUT)?;
-    let clients = [20, 28].into_iter().filter_map(docker_client).map(Some).chain([None]);
-    for (client, replicas) in clients.zip(2..) {
-        let deployed = client.map_or_else(|| cluster.swarm(1, &deploy), |client| cluster.agent(1).docker_with(client, &deploy))?;
+    let clients = [Some(DockerRelease::Oldest.client()?), Some(DockerRelease::Newest.client()?), None];
+    for (client, replicas) in clients.into_iter().zip(2..) {
+        let deployed = client.map_or_else(|| cluster.swarm(1, &deploy), |client| cluster.agent(1).docker_with(&client, &deploy))?;
         ensure!(deployed.code() == Some(0) && !deployed.stderr.contains("changed settings"), "{deployed}");
         // A new slot shows that the planner has seen the deployment.
         cluster.swarm(1, &["service", "scale", "--detach", &format!("turns_app={replicas}")])?.ok()?;

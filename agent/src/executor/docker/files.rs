@@ -321,10 +321,8 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn a_reload_writes_in_place_and_its_signal_stays_due_after_a_restart() {
-        if !Uid::effective().is_root() {
-            return; // Mounting requires root.
-        }
         let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         let old = [file("/b", 5, 0o400), file("/a", 5, 0o400)];
@@ -343,10 +341,8 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn files_are_in_memory_and_leave_nothing() {
-        if !Uid::effective().is_root() {
-            return; // Mounting requires root.
-        }
         let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         files.clear().await.expect("nothing to clear");

@@ -145,10 +145,8 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "needs root"]
 async fn persistence_resumes_after_a_full_disk() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting requires root.
-    }
     for full_at_start in [false, true] {
         let disk = SmallDisk::new();
         let directory = tempfile::tempdir_in(disk.0.path()).expect("a directory");

@@ -53,10 +53,9 @@ fn everything() -> ContainerSpec {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn everything_in_a_template_reaches_the_container() {
-    let Some(mut fixture) = Fixture::new(120).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(120).await;
     let port = PortConfig { target_port: 80, publish_mode: PublishMode::Host, ..PortConfig::default() };
     let mut spec = with_ports(spec_of(120, everything()), vec![port]);
     spec.template.log_driver = Some(Driver { name: "json-file".into(), options: [("max-size".to_owned(), "1m".to_owned())].into() });
@@ -118,10 +117,9 @@ async fn everything_in_a_template_reaches_the_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn anonymous_volumes_go_with_their_container() {
-    let Some(mut fixture) = Fixture::new(121).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(121).await;
     let mounts = vec![Mount { kind: MountType::Volume, target: "/data".into(), ..Mount::default() }];
     let spec = spec_of(121, ContainerSpec { args: shell("sleep 600"), mounts, ..ContainerSpec::default() });
     let one = task(&spec, 1);
@@ -135,10 +133,10 @@ async fn anonymous_volumes_go_with_their_container() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn the_host_is_described() {
-    let Some(host) = super::fixture::docker_host() else {
-        return;
-    };
+    let testbed = super::fixture::start_host();
+    let host = testbed.host(1).docker_url();
     let executor =
         swarm_agent::executor::DockerExecutor::connect(&host, "none", std::path::Path::new("/nonexistent")).expect("a good address");
     let got = swarm_agent::executor::Executor::describe(&executor).await.expect("the engine responds");

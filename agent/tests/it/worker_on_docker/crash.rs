@@ -1,6 +1,6 @@
 //! Kills the agent at chosen moments. The agent is a second instance of this test binary.
 
-use super::fixture::{Fixture, docker_host, spec, task};
+use super::fixture::{Fixture, spec, start_host, task};
 use std::{
     io::{BufRead as _, BufReader},
     path::Path,
@@ -12,13 +12,12 @@ use swarm_types::TaskState;
 const SEED: u8 = 130;
 const TASKS: u8 = 6;
 const SCRIPT: &str = "exec sleep 600";
+const DIR_VARIABLE: &str = "SWARM_TEST_AGENT_DIR";
 
-/// Not a test: the agent to kill. Does nothing without `SWARM_TEST_AGENT_DIR`.
 #[tokio::test]
+#[ignore = "not a test: another test starts and kills it"]
 async fn agent_process() {
-    let (Ok(dir), Some(host)) = (std::env::var("SWARM_TEST_AGENT_DIR"), docker_host()) else {
-        return;
-    };
+    let [dir, host] = [DIR_VARIABLE, "DOCKER_HOST"].map(|name| std::env::var(name).expect("the test sets it"));
     let mut fixture = Fixture::at(&host, SEED, Path::new(&dir)).await;
     let spec = spec(SEED, SCRIPT);
     let tasks: Vec<_> = (1..=TASKS).map(|n| task(&spec, n)).collect();
@@ -31,9 +30,12 @@ async fn agent_process() {
     std::future::pending::<()>().await;
 }
 
-fn start_agent(dir: &Path) -> Child {
+fn start_agent(host: &str, dir: &Path) -> Child {
     let mut command = Command::new(std::env::current_exe().expect("known"));
-    command.args(["--exact", "worker_on_docker::crash::agent_process", "--nocapture"]).env("SWARM_TEST_AGENT_DIR", dir);
+    command
+        .args(["--exact", "--ignored", "worker_on_docker::crash::agent_process", "--nocapture"])
+        .env(DIR_VARIABLE, dir)
+        .env("DOCKER_HOST", host);
     command.stdout(Stdio::piped()).spawn().expect("starts")
 }
 
@@ -50,17 +52,15 @@ fn kill_after(mut agent: Child, word: &str, later: Duration) {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
-    let Some(host) = docker_host() else { return };
-    if std::env::var("SWARM_TEST_AGENT_DIR").is_ok() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a directory");
+    let testbed = start_host();
+    let host = testbed.host(1).docker_url();
     // Covers the assignment, the creations, the starts and the steady state.
     let moments = [0, 30, 200, 700, 1_500].map(|ms| ("ASSIGNED", ms));
     for (round, (word, delay_ms)) in moments.into_iter().chain([("RUNNING", 0)]).enumerate() {
-        let dir = directory.path().join(format!("worker{round}"));
-        let agent = start_agent(&dir);
+        let dir = testbed.dir().join(format!("worker{round}"));
+        let agent = start_agent(&host, &dir);
         let kill = move || kill_after(agent, word, Duration::from_millis(delay_ms));
         tokio::task::spawn_blocking(kill).await.expect("killed");
         let before = started_at(&host).await;
@@ -98,10 +98,9 @@ async fn started_at(host: &str) -> std::collections::BTreeMap<String, String> {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn an_agent_that_stops_in_order_leaves_its_containers() {
-    let Some(mut fixture) = Fixture::new(131).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(131).await;
     let spec = spec(131, SCRIPT);
     let one = task(&spec, 1);
     fixture.assign(vec![spec.clone()], vec![one.clone()]).await;

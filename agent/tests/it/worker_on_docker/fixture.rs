@@ -1,11 +1,10 @@
 //! Runs a worker on a real engine.
 
 use bollard::{
-    API_DEFAULT_VERSION, Docker, body_full,
+    API_DEFAULT_VERSION, Docker,
     models::{ContainerInspectResponse, ContainerSummary},
-    query_parameters::{CreateImageOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder},
+    query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
 };
-use futures_util::StreamExt as _;
 use std::{
     collections::HashMap,
     path::{Path, PathBuf},
@@ -17,20 +16,14 @@ use swarm_agent::{
     worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
+use swarm_testkit::{BUSYBOX, Testbed};
 use swarm_types::{ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 
 /// A loaded two-core machine has needed a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Built from this machine's busybox.
-pub(crate) const IMAGE: &str = "swarm-agent-test:1";
-
-pub(crate) fn docker_host() -> Option<String> {
-    let host = std::env::var("SWARM_TEST_DOCKER_HOST").ok();
-    if host.is_none() {
-        eprintln!("skipped: SWARM_TEST_DOCKER_HOST is not set");
-    }
-    host
+pub(crate) fn start_host() -> Testbed {
+    Testbed::up(1).expect("a host starts")
 }
 
 pub(crate) struct Fixture {
@@ -40,30 +33,25 @@ pub(crate) struct Fixture {
     pub(crate) dir: PathBuf,
     host: String,
     generation: u64,
-    _directory: Option<tempfile::TempDir>,
+    _testbed: Option<Testbed>,
 }
 
 impl Fixture {
-    /// Derives the node id from `seed`. Returns `None` if no engine is configured.
-    pub(crate) async fn new(seed: u8) -> Option<Self> {
-        let host = docker_host()?;
-        let directory = tempfile::tempdir().expect("a directory");
-        let dir = directory.path().join("worker");
-        remove_leftovers(&host, NodeId::from_random([seed; 16])).await;
-        let mut fixture = Self::at(&host, seed, &dir).await;
-        fixture._directory = Some(directory);
-        Some(fixture)
+    /// Starts a host. The node id derives from `seed`.
+    pub(crate) async fn new(seed: u8) -> Self {
+        let testbed = start_host();
+        let fixture = Self::at(&testbed.host(1).docker_url(), seed, &testbed.dir().join("worker")).await;
+        Self { _testbed: Some(testbed), ..fixture }
     }
 
     /// Uses the records in `dir`, which may come from an earlier process.
     pub(crate) async fn at(host: &str, seed: u8, dir: &Path) -> Self {
         let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
         let docker = docker.negotiate_version().await.expect("the engine responds");
-        ensure_image(&docker).await;
         let node_id = NodeId::from_random([seed; 16]);
         let worker = open(host, node_id, dir, true).await;
         let generation = worker.generation().index;
-        Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _directory: None }
+        Self { docker, worker, node_id, dir: dir.to_owned(), host: host.to_owned(), generation, _testbed: None }
     }
 
     pub(crate) async fn restart(&mut self) {
@@ -119,7 +107,7 @@ impl Fixture {
     }
 
     /// Removes the node's containers and stops the worker.
-    pub(crate) async fn close(self) {
+    pub(crate) async fn close(&self) {
         self.worker.clear().await.expect("clears");
         assert_eq!(self.containers().await, 0);
         self.worker.shutdown().await;
@@ -140,38 +128,6 @@ async fn list_own(docker: &Docker, node_id: NodeId) -> Vec<ContainerSummary> {
     docker.list_containers(Some(options)).await.expect("lists")
 }
 
-/// Removes the containers of an earlier failed run.
-async fn remove_leftovers(host: &str, node_id: NodeId) {
-    let docker = Docker::connect_with_unix(host, 120, API_DEFAULT_VERSION).expect("connects");
-    let docker = docker.negotiate_version().await.expect("the engine responds");
-    for container in list_own(&docker, node_id).await {
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-        let id = container.id.expect("an id");
-        docker.remove_container(&id, Some(options)).await.expect("removes");
-    }
-}
-
-async fn ensure_image(docker: &Docker) {
-    if docker.inspect_image(IMAGE).await.is_ok() {
-        return;
-    }
-    let root = tempfile::tempdir().expect("a directory");
-    let bin = root.path().join("bin");
-    std::fs::create_dir(&bin).expect("a directory");
-    std::fs::copy("/bin/busybox", bin.join("busybox")).expect("busybox-static is installed");
-    for name in ["sh", "sleep", "true", "false", "test", "touch", "env", "cat", "trap"] {
-        std::os::unix::fs::symlink("busybox", bin.join(name)).expect("a link");
-    }
-    let tar = std::process::Command::new("tar").arg("-C").arg(root.path()).args(["-c", "."]).output();
-    let tar = tar.expect("tar runs").stdout;
-    let (repository, tag) = IMAGE.split_once(':').expect("a tag");
-    let options = CreateImageOptionsBuilder::new().from_src("-").repo(repository).tag(tag).build();
-    let mut progress = std::pin::pin!(docker.create_image(Some(options), Some(body_full(tar.into())), None));
-    while let Some(step) = progress.next().await {
-        step.expect("imports");
-    }
-}
-
 pub(crate) fn spec(seed: u8, script: &str) -> SharedSpec {
     spec_of(seed, ContainerSpec { args: shell(script), ..ContainerSpec::default() })
 }
@@ -182,7 +138,7 @@ pub(crate) fn shell(script: &str) -> Vec<String> {
 
 pub(crate) fn spec_of(seed: u8, mut container: ContainerSpec) -> SharedSpec {
     if container.image.is_empty() {
-        container.image = IMAGE.into();
+        container.image = BUSYBOX.into();
     }
     SharedSpec {
         service_name: format!("service{seed}"),

@@ -1,16 +1,15 @@
 //! Tests the task life cycle with real containers.
 
-use super::fixture::{Fixture, IMAGE, desired, spec, spec_of, task, with_ports};
+use super::fixture::{Fixture, desired, spec, spec_of, task, with_ports};
 use std::time::{Duration, Instant};
 use swarm_types::{ContainerSpec, HealthConfig, Mount, MountType, PortConfig, PublishMode, TaskState};
 
 const SLEEP: &str = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn a_task_runs_stops_and_is_forgotten() {
-    let Some(mut fixture) = Fixture::new(101).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(101).await;
     let spec = spec(101, SLEEP);
     let one = task(&spec, 1);
     fixture.assign(vec![spec.clone()], vec![desired(TaskState::Ready, &one)]).await;
@@ -34,10 +33,9 @@ async fn a_task_runs_stops_and_is_forgotten() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn exits_and_kills_have_dockers_texts() {
-    let Some(mut fixture) = Fixture::new(102).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(102).await;
     let zero = spec(102, "exit 0");
     let three = spec(103, "exit 3");
     let long = spec(104, SLEEP);
@@ -63,10 +61,9 @@ async fn exits_and_kills_have_dockers_texts() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn health_checks_hold_back_and_end_tasks() {
-    let Some(mut fixture) = Fixture::new(105).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(105).await;
     let second = 1_000_000_000;
     let check = HealthConfig {
         test: ["CMD-SHELL", "test -e /ok"].map(str::to_owned).into(),
@@ -97,10 +94,9 @@ async fn health_checks_hold_back_and_end_tasks() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn host_ports_are_reported_and_conflicts_fail_the_task() {
-    let Some(mut fixture) = Fixture::new(106).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(106).await;
     let port =
         |target_port, published_port| PortConfig { target_port, published_port, publish_mode: PublishMode::Host, ..PortConfig::default() };
     let chosen = with_ports(spec(106, SLEEP), vec![port(80, 0)]);
@@ -125,10 +121,9 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn invalid_containers_reject_or_fail_their_tasks() {
-    let Some(mut fixture) = Fixture::new(108).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(108).await;
     let image = spec_of(108, ContainerSpec { image: "swarm-test-no-such-image".into(), ..ContainerSpec::default() });
     let mount = Mount { kind: MountType::Bind, source: "/nonexistent/x".into(), target: "/x".into(), ..Mount::default() };
     let bind = spec_of(109, ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
@@ -147,10 +142,9 @@ async fn invalid_containers_reject_or_fail_their_tasks() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn ten_tasks_run_soon() {
-    let Some(mut fixture) = Fixture::new(111).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(111).await;
     // The containers must not compete with the engine for CPU.
     let spec = spec(111, "exec sleep 600");
     let tasks: Vec<_> = (1..=10).map(|n| task(&spec, n)).collect();
@@ -164,14 +158,13 @@ async fn ten_tasks_run_soon() {
 }
 
 #[tokio::test]
+#[ignore = "needs a host"]
 async fn an_image_on_the_host_needs_no_registry() {
-    let Some(mut fixture) = Fixture::new(112).await else {
-        return;
-    };
+    let mut fixture = Fixture::new(112).await;
     fixture.restart_with(false).await;
     // A documentation address never responds. On some hosts the connection hangs.
     let options = bollard::query_parameters::TagImageOptionsBuilder::new().repo("192.0.2.1:5000/app").tag("1").build();
-    fixture.docker.tag_image(IMAGE, Some(options)).await.expect("tags");
+    fixture.docker.tag_image(swarm_testkit::BUSYBOX, Some(options)).await.expect("tags");
     let container =
         ContainerSpec { image: "192.0.2.1:5000/app:1".into(), args: super::fixture::shell("exec sleep 600"), ..ContainerSpec::default() };
     let spec = spec_of(112, container);

@@ -1,5 +1,4 @@
-//! Tests the worker with real containers. Runs only if `SWARM_TEST_DOCKER_HOST` names an engine, such as `unix:///tmp/d/docker.sock`. Each
-//! test has its own node id, so the tests can share the engine.
+//! Tests the worker with real containers. Each test has its own host.
 
 mod containers;
 mod crash;

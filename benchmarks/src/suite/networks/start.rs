@@ -6,11 +6,8 @@ use crate::benchmark::{Benchmark, Options, median, millis};
 use crate::report::Measurement;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
-use swarm_testkit::{Cluster, Host, Output, Request, SLEEP, bin_dir, run_with_timeout};
+use std::time::{Duration, Instant};
+use swarm_testkit::{Cluster, DockerRelease, Host, Request, SLEEP};
 use swarm_types::Timestamp;
 
 pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "start", title: "A task's start without networks and with two", run };
@@ -35,11 +32,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     start_task(&cluster, "there", 2, &NETWORKS, &json!({}))?;
     let mut lines = vec![two_networks(&cluster, starts)?];
 
-    // The cluster tests cache the engine in the same directory.
-    let programs = bin_dir()?.join("../tmp/newer-engine");
-    let mut fetch = Command::new("sh");
-    fetch.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&programs);
-    run_with_timeout(fetch, TIMEOUT, None).and_then(Output::ok).context("a newer engine")?;
+    let programs = DockerRelease::Newest.engine_dir()?;
     cluster.host(2).stop_dockerd()?;
     cluster.host(2).start_dockerd_from(Some(&programs), &[])?;
     cluster.wait_ready(1, 1)?;

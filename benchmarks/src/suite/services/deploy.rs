@@ -3,15 +3,13 @@
 
 use crate::benchmark::{Benchmark, Options, median, millis, ratio_to_docker};
 use crate::{docker_swarm, report::Measurement};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 use std::{
-    fs,
-    process::Command,
-    thread,
+    fs, thread,
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Host, Request, SLEEP, Testbed, WEB_1, bin_dir, docker_client, run_with_timeout};
+use swarm_testkit::{Cluster, DockerRelease, Host, Request, SLEEP, Testbed, WEB_1, run_with_timeout};
 
 pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "deploy", title: "From the source to the cluster, and the plan of a stack", run };
 
@@ -81,10 +79,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 
 /// Starts three hosts with Debian's newest engine, and the registry.
 fn start_cluster() -> Result<Cluster> {
-    let binaries = bin_dir()?.join("../tmp/newer-engine");
-    let mut fetch = Command::new("sh");
-    fetch.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/newer_engine.sh")).arg(&binaries);
-    run_with_timeout(fetch, TIMEOUT, None)?.ok()?;
+    let binaries = DockerRelease::Newest.engine_dir()?;
     let testbed = Testbed::up(3)?;
     for host in testbed.hosts() {
         host.stop_dockerd()?;
@@ -157,7 +152,7 @@ impl System {
         let host = cluster.host(1);
         let mut command = host.command("sh");
         // This client uses BuildKit without a plugin.
-        command.env("DOCKER", &docker_client(20).context("no docker client 20: run scripts/setup.sh")?.path).env("DOCKER_BUILDKIT", "1");
+        command.env("DOCKER", DockerRelease::Oldest.client()?).env("DOCKER_BUILDKIT", "1");
         command.env("DOCKER_HOST", (self.url)(cluster)).env("REGISTRY", docker_swarm::registry_address(cluster));
         command.env("STACK", self.stack).env("PORT", self.port.to_string());
         command.args(["-ec", &format!("cd '{}'; {script}", host.dir().display())]);

@@ -12,7 +12,7 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_testkit::{BUSYBOX, Cluster, Request, Response, bin_dir, docker_client, until};
+use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Request, Response, bin_dir, until};
 
 pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "logs", title: "`service logs` of 100 tasks with 10,000 lines each, whole process", run };
@@ -33,19 +33,17 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         |client: &Path| read_after_warm_up(client, &url, tasks)?.with_context(|| format!("ours did not end within {READ_TIMEOUT_S} s"));
     let own = ours(&bin_dir()?.join("swarm"))?;
     let mut lines = Vec::new();
-    let docker = docker_client(20);
-    let by_docker = docker.map(|client| ours(&client.path)).transpose()?;
+    let client = DockerRelease::Oldest.client()?;
+    let by_docker = ours(&client)?;
     cluster.api(1, &Request::new("DELETE", "/services/bench"))?.ok()?;
-    let theirs = match docker {
-        Some(client) if !options.quick => {
-            docker_swarm::form(&cluster, 1)?;
-            create_writers(tasks, |request| cluster.host(1).docker_api(request))?;
-            Some(read_after_warm_up(&client.path, &cluster.host(1).docker_url(), tasks)?)
-        }
-        _ => None,
+    let theirs = if options.quick {
+        None
+    } else {
+        docker_swarm::form(&cluster, 1)?;
+        create_writers(tasks, |request| cluster.host(1).docker_api(request))?;
+        Some(read_after_warm_up(&client, &cluster.host(1).docker_url(), tasks)?)
     };
-    for (label, ours) in [("each by its own client", Some(own)), ("both by the docker client", by_docker)] {
-        let Some(ours) = ours else { continue };
+    for (label, ours) in [("each by its own client", own), ("both by the docker client", by_docker)] {
         lines.push(Measurement {
             label: label.to_owned(),
             docker: theirs.map(|theirs| theirs.map_or_else(|| format!("did not end within {READ_TIMEOUT_S} s"), seconds)),

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, Request, Response, bin_dir, docker_client};
+use swarm_testkit::{Cluster, DockerRelease, Request, Response, bin_dir};
 
 pub(crate) const BENCHMARK: Benchmark = Benchmark { name: "ls", title: "`service ls` with 200 services, whole process", run };
 
@@ -22,13 +22,13 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     fill(|request| cluster.api(1, request))?;
     let socket = cluster.agent(1).url();
     let own = bin_dir()?.join("swarm");
-    let docker = match docker_client(20) {
-        Some(client) if !options.quick => {
-            docker_swarm::form(&cluster, 1)?;
-            fill(|request| cluster.host(1).docker_api(request))?;
-            Some((client.path.clone(), cluster.host(1).docker_url()))
-        }
-        _ => None,
+    let docker = if options.quick {
+        None
+    } else {
+        let client = DockerRelease::Oldest.client()?;
+        docker_swarm::form(&cluster, 1)?;
+        fill(|request| cluster.host(1).docker_api(request))?;
+        Some((client, cluster.host(1).docker_url()))
     };
     let mut ours = Vec::new();
     let mut theirs = Vec::new();

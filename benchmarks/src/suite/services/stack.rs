@@ -10,7 +10,7 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_testkit::{Cluster, SLEEP, bin_dir, docker_client};
+use swarm_testkit::{Cluster, DockerRelease, SLEEP, bin_dir};
 
 pub(crate) const BENCHMARK: Benchmark =
     Benchmark { name: "stack", title: "`stack deploy` of 50 services without tasks, whole process", run };
@@ -26,13 +26,13 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let url = cluster.agent(1).url();
     let first = deploy(&own, &url, file.path())?;
     let again = deploy(&own, &url, file.path())?;
-    let theirs = match docker_client(20) {
-        Some(client) if !options.quick => {
-            docker_swarm::form(&cluster, 1)?;
-            let url = cluster.host(1).docker_url();
-            Some((deploy(&client.path, &url, file.path())?, deploy(&client.path, &url, file.path())?))
-        }
-        _ => None,
+    let theirs = if options.quick {
+        None
+    } else {
+        let client = DockerRelease::Oldest.client()?;
+        docker_swarm::form(&cluster, 1)?;
+        let url = cluster.host(1).docker_url();
+        Some((deploy(&client, &url, file.path())?, deploy(&client, &url, file.path())?))
     };
     Ok(vec![line("new", first, theirs.map(|t| t.0)), line("again, unchanged", again, theirs.map(|t| t.1))])
 }

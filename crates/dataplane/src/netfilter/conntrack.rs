@@ -208,7 +208,8 @@ mod tests {
         add rule ip test output udp dport 9 dnat to numgen inc mod 2 map { 0 : 127.0.0.2, 1 : 127.0.0.3 }'";
 
     #[test]
-    fn as_root_a_purge_spares_a_new_flow_from_the_port_of_a_stale_one() {
+    #[ignore = "needs root"]
+    fn a_purge_spares_a_new_flow_from_the_port_of_a_stale_one() {
         let test = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).expect("a namespace (this test needs root)");
             assert!(Command::new("sh").args(["-c", SET_UP]).status().unwrap().success());

@@ -179,6 +179,7 @@ fn is_long(message: &mut Message, is_udp: bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn serves_udp_and_tcp_and_applies_changes_immediately() {
     let fixture = DnsFixture::new();
     fixture.publish(600, Forward::Host);
@@ -194,6 +195,7 @@ fn serves_udp_and_tcp_and_applies_changes_immediately() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unknown_clients_are_refused() {
     let mut fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
@@ -208,6 +210,7 @@ fn unknown_clients_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forwarding_fails_over_between_upstream_servers() {
     let fixture = DnsFixture::new();
     let (knowing, attempt) = upstream(1, Some(resolves));
@@ -232,6 +235,7 @@ fn forwarding_fails_over_between_upstream_servers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn long_upstream_answers_use_tcp() {
     let fixture = DnsFixture::new();
     let (server, _) = upstream(5, Some(is_long));
@@ -242,6 +246,7 @@ fn long_upstream_answers_use_tcp() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forwarding_uses_the_hosts_current_resolv_conf() {
     let fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);
@@ -261,6 +266,7 @@ fn forwarding_uses_the_hosts_current_resolv_conf() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn it_listens_again_in_a_new_namespace() {
     let mut fixture = DnsFixture::new();
     fixture.publish(1, Forward::Host);

@@ -117,6 +117,7 @@ fn ensure(plane: &mut Dataplane, desired: &DesiredState) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_encrypted_network_never_sends_plaintext() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
@@ -176,6 +177,7 @@ fn an_encrypted_network_never_sends_plaintext() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_configured_peer_keys_are_accepted() {
     let mut bed = Testbed::new();
     let own = PrivateKey::random();
@@ -193,6 +195,7 @@ fn only_configured_peer_keys_are_accepted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
@@ -211,7 +214,7 @@ fn a_tunnel_port_in_use_is_reported_and_nothing_is_sent() {
 
 /// `tests/system/wireguard.sh` runs this in a VM whose kernel cannot load WireGuard while a marker file exists.
 #[test]
-#[ignore = "needs a kernel with WireGuard"]
+#[ignore = "long: tests/system/wireguard.sh runs it on a kernel with WireGuard"]
 fn the_kernel_and_a_process_interoperate() {
     let hidden = Path::new("/run/no-wireguard");
     fs::write(hidden, "").expect("a file");
@@ -248,7 +251,7 @@ fn the_kernel_and_a_process_interoperate() {
 
 /// Prints the throughput of one TCP stream. It saturates the CPU for several seconds.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "not a test: a measurement"]
 fn throughput() {
     use std::io::{Read as _, Write as _};
     for is_encrypted in [false, true] {

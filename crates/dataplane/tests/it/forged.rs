@@ -39,6 +39,7 @@ pub(crate) fn reaches(sender: &Netns, from: IpAddr, receiver: &Netns, to: Socket
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forged_packets_are_dropped() {
     let mut bed = Testbed::new();
     let prefix = bed.prefix(1).to_string();

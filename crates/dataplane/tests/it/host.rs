@@ -30,6 +30,7 @@ fn task(bed: &mut Testbed) -> Netns {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_in_use_on_loopback_is_published_on_other_addresses() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
@@ -52,6 +53,7 @@ fn a_port_in_use_on_loopback_is_published_on_other_addresses() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_connection_from_a_published_port_does_not_close_it() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
@@ -75,6 +77,7 @@ fn a_connection_from_a_published_port_does_not_close_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_stays_ours_while_the_agent_restarts() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -111,6 +114,7 @@ fn a_published_port_stays_ours_while_the_agent_restarts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_overriding_port_wins_over_dockers_rules_while_it_has_a_backend() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -145,6 +149,7 @@ fn sh(namespace: &Netns, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -182,6 +187,7 @@ fn the_mesh_passes_a_dropping_forward_chain_and_obeys_docker_user() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_neighbour_cannot_route_to_a_task() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -196,6 +202,7 @@ fn a_neighbour_cannot_route_to_a_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_repair_of_the_host_is_described() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");

@@ -59,6 +59,7 @@ fn dual_stack_testbed() -> (Testbed, Netns, Netns) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_reach_each_other_in_both_families_and_across_subnets() {
     let (mut bed, one, two) = dual_stack_testbed();
     let is_reached = || crate::forged::reaches(&one, v6(3).into(), &two, (v6(4), 80).into());
@@ -88,6 +89,7 @@ fn tasks_reach_each_other_in_both_families_and_across_subnets() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn external_changes_are_repaired() {
     let (mut bed, ..) = dual_stack_testbed();
     assert_eq!(ensure(&mut bed), vec![Report::default(); 2]);
@@ -113,6 +115,7 @@ fn external_changes_are_repaired() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_preserves_the_ipv6_client_address() {
     let (mut bed, one, two) = dual_stack_testbed();
     let client = bed.pin("client");

@@ -24,6 +24,7 @@ fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, IpAddr) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_are_confined_and_machines_behind_a_bridge_are_not() {
     let mut bed = Testbed::new();
     let other = bed.pin("h2");

@@ -24,6 +24,7 @@ fn ensure(bed: &mut Testbed, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Addr, &
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_reach_each_other_and_a_vip_balances_connections() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
@@ -45,6 +46,7 @@ fn tasks_reach_each_other_and_a_vip_balances_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ensure_is_idempotent_and_repairs_external_changes() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
@@ -79,6 +81,7 @@ fn ensure_is_idempotent_and_repairs_external_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn update_skips_unchanged_networks() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
@@ -96,6 +99,7 @@ fn update_skips_unchanged_networks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO)];
@@ -119,6 +123,7 @@ fn a_service_changes_in_place_and_networks_that_are_gone_leave_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_connection_lasts_as_long_as_its_backend() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
@@ -152,6 +157,7 @@ fn a_connection_lasts_as_long_as_its_backend() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_in_use_is_reported_and_published_once_it_is_free() {
     let mut bed = Testbed::new();
     let host = bed.pin("h1");
@@ -176,6 +182,7 @@ fn a_port_in_use_is_reported_and_published_once_it_is_free() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_namespace_can_be_removed_after_ip_netns_ran() {
     // Use a new mount namespace, in which `/run/netns` is not a mount point yet.
     let alone = std::thread::spawn(|| {
@@ -194,6 +201,7 @@ fn a_namespace_can_be_removed_after_ip_netns_ran() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_port_preserves_the_client_address_on_both_nodes() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -267,6 +275,7 @@ fn query_from(namespace: &Netns, port: u16, to: (Ipv4Addr, u16)) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_source_port_towards_two_nodes_yields_two_connections() {
     let mut bed = Testbed::new();
     let client = bed.pin("client");
@@ -320,6 +329,7 @@ fn one_source_port_towards_two_nodes_yields_two_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_mesh_works_with_an_mtu_below_the_ipv6_minimum() {
     let mut bed = Testbed::new();
     let mut state = desired(1, &[(2, TWO)], &[]);

@@ -57,6 +57,7 @@ fn query(socket: &UdpSocket, to: impl Into<SocketAddr>) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn udp_flows_are_balanced_and_leave_a_removed_backend() {
     let mut bed = Testbed::new();
     let tasks = [(1, ONE), (2, TWO), (1, CLIENT)];
@@ -79,6 +80,7 @@ fn udp_flows_are_balanced_and_leave_a_removed_backend() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
     let vip = (VIP, 53);
     let port = (Ipv4Addr::new(198, 51, 100, 1), 5353);
@@ -96,6 +98,7 @@ fn a_udp_flow_without_a_backend_reaches_the_first_new_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forwarded_vxlan_packets_still_get_nat() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -117,6 +120,7 @@ fn forwarded_vxlan_packets_still_get_nat() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_published_udp_port_preserves_the_client_address() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -161,6 +165,7 @@ fn init(port: u16) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sctp_associations_are_balanced() {
     let mut bed = Testbed::new();
     ensure(&mut bed, &[(1, ONE), (2, TWO), (1, CLIENT)], &[(VIP, &[ONE, TWO])]);
@@ -192,6 +197,7 @@ fn listing(plane: &Dataplane) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
     let mut bed = Testbed::new();
     let client = bed.external_client();
@@ -221,6 +227,7 @@ fn the_counter_of_a_port_survives_changes_of_backends_and_of_other_ports() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_table_that_was_changed_is_the_same_as_one_that_was_loaded() {
     let mut bed = Testbed::new();
     let third = Ipv4Addr::new(10, 0, 1, 9);
@@ -238,6 +245,7 @@ fn a_table_that_was_changed_is_the_same_as_one_that_was_loaded() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_change_among_many_services_is_small() {
     let mut bed = Testbed::new();
     let address = |number: u32| Ipv4Addr::from(u32::from(Ipv4Addr::new(10, 0, 0, 0)) + number);

@@ -59,6 +59,7 @@ async fn expect_detection(states: [DesiredState; 2], fault: impl Fn(&Testbed), r
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_path_that_fails_in_one_direction_is_avoided_until_the_other_kernel_replies() {
     for hook in ["input", "output"] {
         expect_detection([1, 2].map(|node| desired(node, TASKS, &[])), |bed| block(bed, hook), unblock).await;
@@ -66,12 +67,14 @@ async fn a_path_that_fails_in_one_direction_is_avoided_until_the_other_kernel_re
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_node_without_a_route_is_avoided() {
     let route = |verb: &'static str| move |bed: &Testbed| ip(&format!("-n {} route {verb} blackhole 192.0.2.2", bed.full_name("h1")));
     expect_detection([1, 2].map(|node| desired(node, TASKS, &[])), route("add"), route("delete")).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_failed_tunnel_is_avoided() {
     let keys = [PrivateKey::random(), PrivateKey::random()];
     expect_detection([1, 2].map(|node| encrypted(node, keys.each_ref())), |bed| block(bed, "input"), unblock).await;
@@ -96,6 +99,7 @@ fn listen(bed: &mut Testbed, host: usize, task: Ipv4Addr) -> TcpListener {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unanswered_connections_move_to_a_live_task_and_open_ones_stay() {
     for is_mesh in [false, true] {
         let state = |node, backends: &[Ipv4Addr], is_avoided: bool| {

@@ -70,6 +70,7 @@ fn assert_path(sender: &Netns, receiver: &Netns, to: &str, is_open: bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_on_a_bridge_reaches_only_published_ports_and_the_internet() {
     let (mut bed, mut filter, mut config) = setup();
     let [host, other] = ["h1", "h2"].map(|name| bed.pin(name));
@@ -98,6 +99,7 @@ fn a_task_on_a_bridge_reaches_only_published_ports_and_the_internet() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_rules_precede_the_port_and_return_after_a_flush() {
     let (mut bed, mut filter, mut config) = setup();
     let [host, other] = ["h1", "h2"].map(|name| bed.pin(name));
@@ -120,6 +122,7 @@ fn the_rules_precede_the_port_and_return_after_a_flush() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_on_the_ingress_network_is_known_by_an_address_that_it_cannot_change() {
     let (mut bed, mut filter, mut config) = setup();
     let [host, other] = ["h1", "h2"].map(|name| bed.pin(name));

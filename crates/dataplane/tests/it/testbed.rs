@@ -24,9 +24,9 @@ pub(crate) struct Testbed {
     dir: tempfile::TempDir,
 }
 
-/// Not a test: the entry point of the userspace tunnel process.
+/// The entry point of the userspace tunnel process.
 #[test]
-#[ignore = "other tests start it"]
+#[ignore = "not a test: other tests start it"]
 fn userspace_tunnel() {
     swarm_dataplane::run_userspace_tunnel().expect("a socket");
 }

@@ -11,6 +11,7 @@ use swarm_dataplane::{Report, Transit, transit_id};
 const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 
 #[test]
+#[ignore = "needs root"]
 fn proxies_reach_only_the_routed_port_and_tasks_reach_no_proxy() {
     let mut bed = Testbed::new();
     let unrouted = desired(1, &[(1, TASK)], &[]);

@@ -17,6 +17,7 @@ async fn settle(watch: &swarm_dataplane::KernelWatch) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn detects_external_changes_and_ignores_container_links() {
     let mut bed = Testbed::new();
     let one = Ipv4Addr::new(10, 0, 1, 3);
@@ -86,6 +87,7 @@ async fn detects_external_changes_and_ignores_container_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn two_readers_can_read_events_concurrently() {
     let mut bed = Testbed::new();
     let one = Ipv4Addr::new(10, 0, 1, 3);

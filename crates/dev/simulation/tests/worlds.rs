@@ -1,55 +1,62 @@
-//! Checks that 1000 seeds pass, that a seed is deterministic, and that injected bugs are detected.
+//! Checks that 200 seeds pass, that a seed is deterministic, and that injected bugs are detected. `make test-long` runs 1,000 seeds.
 
+use std::ops::Range;
 use std::process::{Command, Output};
 
-/// Seeds per `worlds_heal` test.
-const SEEDS: u64 = 250;
 /// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_BUG: u64 = 30;
 
-/// Runs at the lowest priority, so that it does not delay the daemons of concurrent tests.
+/// Runs one seed at a time, because the tests run in parallel.
 fn simulate(args: &[&str]) -> Output {
     // `scripts/test.sh` provides an optimized binary.
     let optimized = std::env::var_os("SWARM_BIN_DIR").map(|dir| std::path::Path::new(&dir).join("swarm-simulation"));
     let program = optimized.unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm-simulation").into());
-    Command::new("nice").args(["-n", "19"]).arg(program).args(args).output().expect("the simulation starts")
+    Command::new(program).args(["--jobs", "1"]).args(args).output().expect("the simulation starts")
 }
 
 fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Runs a quarter of the seeds, so that the test stays below the runner's timeout.
 #[track_caller]
-fn heal(part: u64) {
-    let output = simulate(&["--seeds", &format!("{}..{}", part * SEEDS, (part + 1) * SEEDS)]);
+fn heal(seeds: Range<usize>) {
+    let output = simulate(&["--seeds", &format!("{seeds:?}")]);
     let text = output_text(&output);
-    println!("{text}");
-    assert!(output.status.success(), "some worlds failed, see above");
-    assert!(text.contains(&format!("{SEEDS} worlds in ")), "not all seeds ran");
+    assert!(output.status.success(), "{text}");
+    assert!(text.contains(&format!("{} worlds in ", seeds.len())), "not all seeds ran: {text}");
 }
 
 #[test]
-fn worlds_heal_0() {
-    heal(0);
+fn worlds_heal_from_seed_0() {
+    heal(0..10);
 }
 
 #[test]
-fn worlds_heal_1() {
-    heal(1);
+#[ignore = "needs an optimized build"]
+fn worlds_heal_from_seed_10() {
+    heal(10..50);
 }
 
 #[test]
-fn worlds_heal_2() {
-    heal(2);
+#[ignore = "needs an optimized build"]
+fn worlds_heal_from_seed_50() {
+    heal(50..100);
 }
 
 #[test]
-fn worlds_heal_3() {
-    heal(3);
+#[ignore = "needs an optimized build"]
+fn worlds_heal_from_seed_100() {
+    heal(100..150);
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
+fn worlds_heal_from_seed_150() {
+    heal(150..200);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
 fn a_seed_is_deterministic() {
     let seeds = ["3", "4", "5"];
     let traces = seeds.map(|seed| {
@@ -62,12 +69,14 @@ fn a_seed_is_deterministic() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_moving_volume_is_never_written_on_two_nodes() {
     let output = simulate(&["--seeds", "7000000..7000012"]);
     assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn a_connected_majority_works_during_a_partition() {
     let output = simulate(&["--seeds", "8000000..8000036"]);
     assert!(output.status.success(), "{}", output_text(&output));
@@ -83,6 +92,7 @@ fn assert_detected(bug: &str, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn detects_a_disk_that_loses_synced_writes() {
     // The clients, openraft's assertions or the comparison of applied entries and of task states may detect it first.
     assert_detected(
@@ -92,16 +102,19 @@ fn detects_a_disk_that_loses_synced_writes() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn detects_dropped_writes() {
     assert_detected("dropped-writes", &["which was stored or seen before", "is not linearizable"]);
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn detects_stale_reads() {
     assert_detected("stale-reads", &["which was stored or seen before", "is not linearizable"]);
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn detects_trust_in_a_demoted_managers_certificate() {
     let words =
         ["which was stored or seen before", "is not linearizable", "was reported by another node", "no leader", "openraft", "applied"];
@@ -109,6 +122,7 @@ fn detects_trust_in_a_demoted_managers_certificate() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn detects_an_unrequested_container_stop() {
     assert_detected("nervous-agent", &["stopped the container of task"]);
 }

@@ -1,7 +1,7 @@
 //! Starts, stops and calls a `swarm-agent` on a test host.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -9,12 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
-use crate::client::{DockerClient, oldest_docker_client};
 use crate::daemon::{bin_dir, find_in_host, spawn_daemon, tail};
 use crate::host::Host;
 use crate::http::{Request, Response};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
+use crate::tools::default_docker_client;
 use crate::wait;
 
 /// How long an agent may take to respond after its start, and to exit after SIGTERM.
@@ -239,14 +239,13 @@ impl AgentProcess {
         run(command)
     }
 
-    /// Runs the machine's oldest docker client against this agent.
+    /// Runs the oldest docker client against this agent.
     pub fn docker(&self, args: &[&str]) -> Result<Output> {
-        let client = oldest_docker_client().context("no docker client: run scripts/setup.sh")?;
-        self.docker_with(client, args)
+        self.docker_with(&default_docker_client(), args)
     }
 
     /// Runs the given docker client against this agent.
-    pub fn docker_with(&self, client: &DockerClient, args: &[&str]) -> Result<Output> {
+    pub fn docker_with(&self, client: &Path, args: &[&str]) -> Result<Output> {
         let mut command = self.host.docker_command(client, &self.url());
         command.args(args);
         run(command)

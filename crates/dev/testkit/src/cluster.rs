@@ -170,7 +170,7 @@ impl Cluster {
         self.agent(number).swarm(args)
     }
 
-    /// Runs the machine's oldest docker client on a host, against its agent.
+    /// Runs the oldest docker client on a host, against its agent.
     pub fn docker(&self, number: u8, args: &[&str]) -> Result<Output> {
         self.agent(number).docker(args)
     }

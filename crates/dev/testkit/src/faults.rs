@@ -1,4 +1,4 @@
-//! Injects a wrong clock, slow syncs or failing syncs into running processes.
+//! Injects a wrong clock, slow or failing syncs, or a kernel without WireGuard into running processes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -29,7 +29,7 @@ impl FaultInjector {
         compile.current_dir(dir).args(["-shared", "-fPIC", "-O2", "-o", LIBRARY, "faults.c"]);
         run(compile)?.ok()?;
         let settings = File::create(dir.join(SETTINGS))?;
-        settings.set_len(24)?;
+        settings.set_len(32)?;
         Ok(Self { dir: dir.to_owned(), settings })
     }
 
@@ -48,6 +48,11 @@ impl FaultInjector {
     /// Delays each `fsync` and `fdatasync`.
     pub fn set_sync_delay(&self, delay: Duration) -> Result<()> {
         Ok(self.settings.write_all_at(&i64::try_from(delay.as_millis())?.to_ne_bytes(), 8)?)
+    }
+
+    /// Makes the kernel refuse new WireGuard devices, so that an agent uses its userspace tunnel.
+    pub fn hide_wireguard(&self) -> Result<()> {
+        Ok(self.settings.write_all_at(&1_i64.to_ne_bytes(), 24)?)
     }
 
     /// Makes each sync fail with `EIO`, or work again.

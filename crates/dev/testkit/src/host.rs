@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
-use crate::client::{DockerClient, oldest_docker_client};
 use crate::daemon::{bin_dir, spawn_daemon, tail};
 use crate::dockerd::Dockerd;
 use crate::guard::TESTBED_VARIABLE;
@@ -20,6 +19,7 @@ use crate::http::{Request, Response};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
 use crate::switch::{Switch, connect_from, netns_path};
+use crate::tools::{DockerRelease, default_docker_client};
 use crate::{images, wait};
 
 const INIT_SCRIPT: &str = include_str!("scripts/host_init.sh");
@@ -132,7 +132,7 @@ impl Host {
 
     /// Returns a command that runs inside the host, as root in `/`. The command fails if the host is off.
     ///
-    /// Our binaries are first in `PATH`. The user's environment is not inherited.
+    /// Our binaries and the newest docker client are first in `PATH`. The user's environment is not inherited.
     #[must_use]
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let init = self.power().as_ref().map_or(0, |power| power.init);
@@ -167,16 +167,15 @@ impl Host {
 
     /// Returns a docker command that runs inside the host against the daemon or agent at `url`.
     #[must_use]
-    pub fn docker_command(&self, client: &DockerClient, url: &str) -> Command {
-        let mut command = self.command(&client.path);
+    pub fn docker_command(&self, client: &Path, url: &str) -> Command {
+        let mut command = self.command(client);
         command.env("DOCKER_HOST", url);
         command
     }
 
-    /// Runs the machine's oldest docker client against the host's dockerd.
+    /// Runs the oldest docker client against the host's dockerd.
     pub fn docker(&self, args: &[&str]) -> Result<Output> {
-        let client = oldest_docker_client().context("no docker client: run scripts/setup.sh")?;
-        let mut command = self.docker_command(client, &self.docker_url());
+        let mut command = self.docker_command(&default_docker_client(), &self.docker_url());
         command.args(args);
         run(command)
     }
@@ -387,11 +386,9 @@ impl Host {
 
     /// Returns the `PATH` of commands on a host.
     pub(crate) fn path() -> String {
-        let system = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-        match bin_dir() {
-            Ok(ours) => format!("{}:{system}", ours.display()),
-            Err(_) => system.to_owned(),
-        }
+        let ours: String =
+            [bin_dir(), DockerRelease::Newest.client_dir()].iter().flatten().map(|dir| format!("{}:", dir.display())).collect();
+        ours + "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     }
 
     fn set_environment(&self, command: &mut Command) {
@@ -401,10 +398,12 @@ impl Host {
             .env("HOME", self.testbed_dir.join("home"))
             .env("LANG", "C.UTF-8")
             .env("PATH", Self::path())
+            // Python would leave files of root in the target directory.
+            .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("RUST_BACKTRACE", "1")
             .env("TERM", "xterm");
-        // Our binaries inherit the log and coverage settings of the test run.
-        for name in ["RUST_LOG", "LLVM_PROFILE_FILE"] {
+        // The programs inherit the test run's settings for logs, for coverage and for Go's runtime.
+        for name in ["RUST_LOG", "LLVM_PROFILE_FILE", "GOGC", "GOMAXPROCS"] {
             if let Some(value) = std::env::var_os(name) {
                 command.env(name, value);
             }

@@ -92,7 +92,7 @@ fn layer() -> Result<Vec<u8>> {
     let busybox = ["/bin/busybox", "/usr/bin/busybox"]
         .iter()
         .find_map(|path| fs::read(path).ok())
-        .context("no busybox on this machine: run scripts/setup.sh")?;
+        .context("no busybox on this machine: run `make setup`")?;
     let mut list = Command::new("busybox");
     list.arg("--list");
     let applets = output::run(list)?.lines()?;
@@ -140,6 +140,7 @@ fn layer() -> Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     #[test]
+    #[ignore = "needs busybox"]
     fn images_are_the_same_in_every_run() {
         assert!(super::build().unwrap() == super::build().unwrap());
     }

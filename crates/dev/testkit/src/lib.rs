@@ -6,12 +6,11 @@
 //! A testbed leaves nothing behind. A guard process holds a pipe to the test and removes hosts, containers and directories when the pipe
 //! closes, even after a panic or `kill -9`. The hosts have no route out of the testbed.
 //!
-//! The crate needs root and the packages that `scripts/setup.sh` installs.
+//! The crate needs root and a machine that `scripts/setup.sh hosts` has prepared.
 
 mod agent;
 mod archive;
 mod capture;
-mod client;
 mod cluster;
 mod daemon;
 mod dockerd;
@@ -26,11 +25,11 @@ mod process;
 mod ssh;
 mod switch;
 mod testbed;
+mod tools;
 mod wait;
 
 pub use agent::{AgentOptions, AgentProcess, METRICS_PORT};
 pub use capture::{Capture, Frame};
-pub use client::{DockerClient, docker_client};
 pub use cluster::{Cluster, Role};
 pub use daemon::bin_dir;
 pub use faults::FaultInjector;
@@ -41,4 +40,5 @@ pub use images::{BUSYBOX, EXIT, HEALTH, SLEEP, WEB_1, WEB_2};
 pub use output::{COMMAND_TIMEOUT, Output, run, run_with_input, run_with_timeout};
 pub use process::Process;
 pub use testbed::{PersistentTestbed, Testbed, sweep_leftovers};
-pub use wait::until;
+pub use tools::{DockerRelease, MissingPrerequisite, repository_root, target_dir, tool_dir};
+pub use wait::{back_off_slow_probes, until};

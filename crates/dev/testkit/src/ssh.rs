@@ -1,6 +1,5 @@
 //! Runs OpenSSH's server on test hosts. The machine itself gets no user, no file in `/etc` and no listener.
 
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -9,16 +8,18 @@ use crate::agent::AgentProcess;
 use crate::cluster::Cluster;
 use crate::daemon::bin_dir;
 use crate::host::Host;
-use crate::output::{run, run_with_timeout};
+use crate::output::run;
 use crate::testbed::Testbed;
+use crate::tools::tool_dir;
 use crate::wait;
 
-/// Covers a download of the package lists.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments: the directory of the programs, the state directory, the socket.
 const STANDARD_PATHS_SCRIPT: &str = r#"
-for program in swarm swarm-agent swarm-manager swarm-proxy; do ln -sf "$1/$program" /usr/bin; done
+# The build may be in a home directory that `ops` cannot enter.
+mount --mkdir --bind "$1" /run/swarm-build
+for program in swarm swarm-agent swarm-manager swarm-proxy; do ln -sf "/run/swarm-build/$program" /usr/bin; done
 mkdir -p /var/lib/swarm /run/swarm
 mount --bind "$2" /var/lib/swarm
 [ -e /run/swarm/swarm.sock ] || ln -s "$3" /run/swarm/swarm.sock
@@ -30,11 +31,7 @@ impl Host {
     /// From now on `/etc`, `/usr` and `/var/lib` are private to the host, so a test may install into them. After a reboot, another call
     /// brings back their contents.
     pub fn start_sshd(&self) -> Result<()> {
-        let archive = bin_dir()?.canonicalize()?.with_file_name("tmp").join("sshd.tar");
-        let mut fetch = Command::new("sh");
-        fetch.args(["-c", include_str!("scripts/fetch_sshd.sh"), "fetch_sshd"]).arg(&archive);
-        run_with_timeout(fetch, TIMEOUT, None)?.ok().context("could not download sshd")?;
-
+        let archive = tool_dir("sshd")?.join("sshd.tar");
         let mut start = self.command("sh");
         start.args(["-c", include_str!("scripts/start_sshd.sh"), "start_sshd"]).arg(self.dir()).arg(&archive);
         run(start)?.ok().with_context(|| format!("could not start sshd on {}", self.name()))?;

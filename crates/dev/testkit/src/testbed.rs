@@ -40,7 +40,7 @@ pub struct Testbed {
 impl Testbed {
     /// Creates `hosts` hosts and waits until every dockerd responds and has the images.
     ///
-    /// The machine needs the packages that `scripts/setup.sh` installs. On failure the partial testbed is removed.
+    /// `scripts/setup.sh hosts` prepares the machine. On failure the partial testbed is removed.
     pub fn up(hosts: u8) -> Result<Self> {
         let testbed = Self::new(hosts, false)?;
         testbed.start()?;
@@ -127,7 +127,6 @@ impl Testbed {
     fn new(hosts: u8, persistent: bool) -> Result<Self> {
         ensure!((1..=HOSTS_MAX).contains(&hosts), "a testbed has 1 to {HOSTS_MAX} hosts");
         ensure!(nix::unistd::geteuid().is_root(), "a testbed needs root, for namespaces and dockerd");
-        ensure_cgroups()?;
         let base = guard::base();
         let lock = guard::lock_base(&base)?;
         let (number, dir) = (1..=TESTBEDS_MAX)
@@ -290,18 +289,6 @@ fn testbed_number(netns: &str) -> Option<&str> {
     let (number, kind) = netns.strip_prefix(PREFIX)?.split_once('-')?;
     let ours = kind == "sw" || kind.strip_prefix('h')?.parse::<u8>().is_ok();
     (ours && number.parse::<u8>().is_ok()).then_some(number)
-}
-
-/// Mounts the cgroup file systems if they are missing, as on a machine without an init system.
-fn ensure_cgroups() -> Result<()> {
-    let mounted = |path: &str| Path::new("/sys/fs/cgroup").join(path).exists();
-    if mounted("cgroup.controllers") || mounted("pids/tasks") {
-        return Ok(());
-    }
-    run(Command::new("cgroupfs-mount"))
-        .and_then(crate::Output::ok)
-        .context("no cgroups are mounted, and cgroupfs-mount could not mount them")?;
-    Ok(())
 }
 
 fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> Result<T> {

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{BUSYBOX, EXIT, HEALTH, Request, SLEEP, Testbed, WEB_1, WEB_2, docker_client, run, until};
+use swarm_testkit::{BUSYBOX, DockerRelease, EXIT, HEALTH, Request, SLEEP, Testbed, WEB_1, WEB_2, run, until};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -22,6 +22,7 @@ const CHECKS: &[(&str, Check)] = &[
 
 /// All checks share one testbed, because creating it takes seconds.
 #[test]
+#[ignore = "needs a host"]
 fn three_hosts_with_a_dockerd_each() -> Result<()> {
     let start = Instant::now();
     let testbed = Testbed::up(3)?;
@@ -117,11 +118,9 @@ fn images_behave_as_documented(testbed: &Testbed) -> Result<()> {
     health_is("unhealthy")?;
     expect_graceful_stop(testbed, "health")?;
 
-    if let Some(client) = docker_client(28) {
-        let mut command = host.docker_command(client, &host.docker_url());
-        command.args(["ps", "--all", "--quiet"]);
-        ensure!(run(command)?.lines()?.len() == 4);
-    }
+    let mut command = host.docker_command(&DockerRelease::Newest.client()?, &host.docker_url());
+    command.args(["ps", "--all", "--quiet"]);
+    ensure!(run(command)?.lines()?.len() == 4);
     Ok(())
 }
 
@@ -199,6 +198,7 @@ fn a_host_can_lose_its_power(testbed: &Testbed) -> Result<()> {
 
 /// The guard removes the testbed of a killed test.
 #[test]
+#[ignore = "needs a host"]
 fn a_killed_test_is_cleaned_up_after() -> Result<()> {
     let own = std::env::current_exe()?;
     let mut child =
@@ -217,7 +217,7 @@ fn a_killed_test_is_cleaned_up_after() -> Result<()> {
 
 /// A helper that the previous test starts in a separate process and kills.
 #[test]
-#[ignore = "waits to be killed"]
+#[ignore = "not a test: another test starts and kills it"]
 fn holds_a_bed() -> Result<()> {
     let testbed = Testbed::up(1)?;
     testbed.host(1).docker(&["run", "-d", SLEEP])?.ok()?;

@@ -215,10 +215,8 @@ fn an_interrupted_wipe_is_finished() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_manager_key_is_sealed_while_a_wrapping_key_is_active() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return; // Mounting requires root.
-    }
     let (world, _) = World::member();
     let manager = world.credentials_as("manager", Role::Manager);
     let wrapping_key = crate::WrappingKey::from_bytes([1; 32]);

@@ -97,8 +97,8 @@ async fn sigterm_closes_the_ports_and_finishes_the_requests() {
     wait_for_exit(&mut proxy, 0).await;
 }
 
-/// Needs root, as `make test` provides it.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn no_thread_keeps_a_privilege() {
     let mut proxy = start_app(&[1]).await;
     serve_echo(&proxy, 1).await;

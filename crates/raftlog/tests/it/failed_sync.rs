@@ -1,5 +1,4 @@
-//! Tests that the log stops when write-back fails, and that the next open reads the disk instead of the page cache. Skipped without root, a
-//! loop device and a tmpfs.
+//! Tests that the log stops when write-back fails, and that the next open reads the disk instead of the page cache.
 
 use crate::common::disk::Disk;
 use crate::common::workload::{SizeMix, Workload};
@@ -9,19 +8,11 @@ const DISK_BYTES: u64 = 64 << 20;
 const ROUNDS: u64 = 6;
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_failed_sync_is_never_acknowledged() {
-    // A separate thread, because it enters a new mount namespace.
-    let outcome = std::thread::spawn(|| {
-        let disk = Disk::create_thin(DISK_BYTES)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(fail_and_cut(&disk));
-        Ok::<(), String>(())
-    });
-    match outcome.join() {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => println!("skipped: {reason}"),
-        Err(failure) => std::panic::resume_unwind(failure),
-    }
+    let disk = Disk::create_thin(DISK_BYTES).expect("the machine has loop devices");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(fail_and_cut(&disk));
 }
 
 async fn fail_and_cut(disk: &Disk) {

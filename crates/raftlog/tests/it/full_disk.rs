@@ -1,5 +1,4 @@
-//! Tests that a full disk stops the log, loses no acknowledged write, and is not reported as damage. Skipped without root and a loop
-//! device.
+//! Tests that a full disk stops the log, loses no acknowledged write, and is not reported as damage.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,19 +14,11 @@ const DISK_BYTES: u64 = 64 << 20;
 const ROUNDS: u64 = 4;
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_full_disk_stops_the_log_and_loses_nothing() {
-    // A separate thread, because it enters a new mount namespace.
-    let outcome = std::thread::spawn(|| {
-        let disk = Disk::create(DISK_BYTES)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(fill_and_write(&disk));
-        Ok::<(), String>(())
-    });
-    match outcome.join() {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => println!("skipped: {reason}"),
-        Err(failure) => std::panic::resume_unwind(failure),
-    }
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(fill_and_write(&disk));
 }
 
 async fn fill_and_write(disk: &Disk) {

@@ -1,5 +1,4 @@
-//! Emulates power cuts: shuts down an ext4 file system without flushing its journal, which discards unsynced data. Skipped without root and
-//! a loop device.
+//! Emulates power cuts: shuts down an ext4 file system without flushing its journal, which discards unsynced data.
 
 use swarm_raftlog::{LogBackend, MetaKey, PurgeStep, SledBackend, StoredRecord};
 
@@ -12,17 +11,20 @@ const CUTS_OF_MEGABYTES: u64 = 5;
 const DISK_BYTES: u64 = 384 << 20;
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn acknowledged_writes_survive_a_power_cut() {
     on_a_disk(|disk| async move { write_and_cut(&disk, SizeMix::Usual, CUTS, 200).await });
 }
 
 /// Most entries have the largest size that the API accepts.
 #[test]
+#[ignore = "needs root and a loop device"]
 fn acknowledged_megabytes_survive_a_power_cut() {
     on_a_disk(|disk| async move { write_and_cut(&disk, SizeMix::Megabytes, CUTS_OF_MEGABYTES, 30).await });
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_power_cut_after_a_purge_is_not_reported_as_damage() {
     on_a_disk(async |disk| {
         disk.mount();
@@ -48,19 +50,10 @@ fn a_power_cut_after_a_purge_is_not_reported_as_damage() {
 }
 
 fn on_a_disk<F: Future<Output = ()>>(test: impl FnOnce(Disk) -> F + Send + 'static) {
-    // A separate thread, because it enters a new mount namespace.
-    let outcome = std::thread::spawn(|| {
-        let disk = Disk::create(DISK_BYTES)?;
-        // The runtime's threads inherit this thread's mount namespace.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(test(disk));
-        Ok::<(), String>(())
-    });
-    match outcome.join() {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => println!("skipped: {reason}"),
-        Err(failure) => std::panic::resume_unwind(failure),
-    }
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
+    // The runtime's threads inherit this thread's mount namespace.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(test(disk));
 }
 
 async fn write_and_cut(disk: &Disk, mix: SizeMix, cuts: u64, lines_max: u64) {

@@ -8,6 +8,7 @@ use swarm_testkit::FaultInjector;
 const SYNC_DELAY: Duration = Duration::from_millis(400);
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn managers_with_slow_disks_elect_a_leader_and_warn() {
     let mut world = World::start(3, &[]).await;
     world.managers.iter_mut().for_each(Manager::kill);
@@ -23,6 +24,7 @@ async fn managers_with_slow_disks_elect_a_leader_and_warn() {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_manager_exits_with_the_reason_when_its_log_fails() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];

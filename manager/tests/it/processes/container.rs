@@ -3,6 +3,7 @@
 use super::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_manager_runs_as_pid_1_of_a_container() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];

@@ -42,6 +42,7 @@ async fn until_refused(peers: &Peers, addr: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_demoted_manager_can_neither_read_keys_nor_stop_the_cluster() {
     let mut world = World::start(3, &[]).await;
     let leader = world.leader();

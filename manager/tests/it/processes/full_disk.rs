@@ -1,5 +1,4 @@
-//! Tests that managers with a full disk reject writes, keep running, and recover when space is freed. Skipped without root and a loop
-//! device.
+//! Tests that managers with a full disk reject writes, keep running, and recover when space is freed.
 
 use super::{
     disk::Disk,
@@ -36,11 +35,9 @@ fn refusal(manager: &Manager, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
-    let disk = match Disk::create(DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {
@@ -71,11 +68,9 @@ async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn a_leader_with_a_full_disk_transfers_leadership() {
-    let disk = match Disk::create(DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {
@@ -134,11 +129,9 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn followers_with_full_disks_fail_writes_in_time_and_lose_nothing() {
-    let disk = match Disk::create(DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {
@@ -162,10 +155,7 @@ async fn followers_with_full_disks_fail_writes_in_time_and_lose_nothing() {
 
 /// Writes configs until the disk is full, and removes them again.
 async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
-    let disk = match Disk::create(disk_bytes) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(disk_bytes).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {
@@ -205,21 +195,21 @@ async fn fill_with_configs_and_remove_them(managers: usize, disk_bytes: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn removals_free_a_full_disk() {
     fill_with_configs_and_remove_them(1, DISK_BYTES).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn removals_free_the_full_disk_of_three_managers() {
     fill_with_configs_and_remove_them(3, 2 * DISK_BYTES).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn tasks_of_a_removed_service_are_deleted_on_a_full_disk() {
-    let disk = match Disk::create(DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {

@@ -77,6 +77,7 @@ fn growth(manager: &Manager, before: u64, accepted: &AtomicU64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_manager_survives_idle_connections_and_unfinished_requests() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];

@@ -11,6 +11,7 @@ use swarm_protocol::{AttachRequest, AttachResponse, paths};
 const NAME_BYTES: usize = 60 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_worker_cannot_store_oversized_attachments() {
     let world = World::start(1, &[]).await;
     let manager = &world.managers[0];

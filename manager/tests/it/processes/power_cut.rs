@@ -1,4 +1,4 @@
-//! Tests power cuts while a manager writes configs of the largest size. Skipped without root and a loop device.
+//! Tests power cuts while a manager writes configs of the largest size.
 
 use super::{disk::Disk, world::World};
 use std::{
@@ -15,11 +15,9 @@ const CUTS: u64 = 3;
 const CONFIG_BYTES: usize = 1_000_000 - 1;
 
 #[tokio::test]
+#[ignore = "needs root and a loop device"]
 async fn configs_of_a_megabyte_survive_a_power_cut() {
-    let disk = match Disk::create(DISK_BYTES) {
-        Ok(disk) => disk,
-        Err(reason) => return println!("skipped: {reason}"),
-    };
+    let disk = Disk::create(DISK_BYTES).expect("the machine has loop devices");
     disk.mount();
     let mount = disk.mount_point();
     {

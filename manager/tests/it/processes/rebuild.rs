@@ -123,6 +123,7 @@ fn members(world: &World) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     let mut written = Vec::new();
@@ -179,6 +180,7 @@ async fn a_manager_with_a_damaged_state_rebuilds_from_its_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_rebuild_completes_after_a_kill_at_any_moment() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     for n in 0..60 {
@@ -206,6 +208,7 @@ async fn a_rebuild_completes_after_a_kill_at_any_moment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_damaged_database_loses_no_data() {
     let mut world = World::start(3, &SNAPSHOTS_OFTEN).await;
     for n in 0..60 {
@@ -223,6 +226,7 @@ async fn a_damaged_database_loses_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an optimized build"]
 async fn a_single_manager_reports_a_damaged_state_and_changes_nothing() {
     let mut world = World::start(1, &[]).await;
     let manager = &mut world.managers[0];

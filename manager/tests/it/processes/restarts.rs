@@ -101,11 +101,13 @@ async fn run_restarts(managers: usize, seed: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_single_manager_has_every_acknowledged_write_after_any_restarts() {
     run_restarts(1, 1).await;
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn managers_have_every_acknowledged_write_after_any_restarts() {
     run_restarts(3, 2).await;
 }

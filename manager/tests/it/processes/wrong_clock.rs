@@ -21,6 +21,7 @@ async fn world(count: usize) -> World {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn one_slow_clock_does_not_disturb_the_cluster() {
     let mut world = world(3).await;
     let leader = world.leader();
@@ -42,6 +43,7 @@ async fn one_slow_clock_does_not_disturb_the_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
     let world = world(3).await;
     let former = world.leader();
@@ -59,6 +61,7 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
     let mut world = world(3).await;
     world.managers[2].kill();
@@ -79,6 +82,7 @@ async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
 }
 
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
     let mut world = world(3).await;
     // With two running managers no quorum can decide which clock is wrong.
@@ -92,6 +96,7 @@ async fn a_manager_whose_clock_is_behind_signs_no_certificate() {
 
 /// The planner's scenarios test that the timeouts then begin again.
 #[tokio::test]
+#[ignore = "needs an optimized build"]
 async fn the_planner_notices_a_forward_step_of_the_clock() {
     let world = world(1).await;
     let manager = &world.managers[0];

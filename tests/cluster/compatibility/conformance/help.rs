@@ -1,11 +1,11 @@
-//! Tests that our CLI has every command and flag in the help of the installed docker clients.
+//! Tests that our CLI has every command and flag in the help of the oldest and the newest docker client.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{bin_dir, docker_client, run};
+use swarm_testkit::{DockerRelease, bin_dir, run};
 
 const GROUPS: &[&str] = &["swarm", "node", "service", "stack", "secret", "config", "network"];
 /// Docker removed this flag together with its Kubernetes support.
@@ -14,14 +14,15 @@ const REMOVED_FLAGS: &[&str] = &["--orchestrator"];
 pub(crate) fn every_command_and_flag_of_docker_is_there() -> Result<()> {
     let ours = bin_dir()?.join("swarm");
     let mut missing = Vec::new();
-    for client in [20, 28].into_iter().filter_map(docker_client) {
+    for release in [DockerRelease::Oldest, DockerRelease::Newest] {
+        let client = release.client()?;
         for group in GROUPS {
-            for command in commands(&help(&client.path, &[group])?) {
+            for command in commands(&help(&client, &[group])?) {
                 let own = flags(&help(&ours, &[group, &command])?);
-                for (flag, form) in flags(&help(&client.path, &[group, &command])?) {
+                for (flag, form) in flags(&help(&client, &[group, &command])?) {
                     // The syntax must match. Descriptions may differ, as they do between docker versions.
                     if own.get(&flag) != Some(&form) && !REMOVED_FLAGS.contains(&flag.as_str()) {
-                        missing.push(format!("{group} {command}: {form:?} of {:?}, ours is {:?}", client.version, own.get(&flag)));
+                        missing.push(format!("{group} {command}: {form:?} of {release:?}, ours is {:?}", own.get(&flag)));
                     }
                 }
             }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
-use swarm_testkit::{Host, Output, Request, Response, docker_client, run};
+use anyhow::Result;
+use swarm_testkit::{DockerRelease, Host, Output, Request, Response, run};
 
 pub(crate) struct Side {
     host: Arc<Host>,
@@ -14,7 +14,7 @@ pub(crate) struct Side {
 
 impl Side {
     pub(crate) fn new(host: &Arc<Host>, socket: PathBuf) -> Result<Self> {
-        let client = docker_client(20).context("no docker client of Debian: run scripts/setup.sh")?.path.clone();
+        let client = DockerRelease::Oldest.client()?;
         Ok(Self { host: Arc::clone(host), socket, client })
     }
 
@@ -36,7 +36,7 @@ impl Side {
         self.host.unix_request(&self.socket, request)
     }
 
-    /// Runs a line of shell in which `docker` is Debian's client.
+    /// Runs a line of shell in which `docker` is the oldest client.
     pub(crate) fn sh(&self, line: &str) -> Result<Output> {
         let mut command = self.host.command("sh");
         command.env("DOCKER", &self.client).env("DOCKER_HOST", format!("unix://{}", self.socket.display()));

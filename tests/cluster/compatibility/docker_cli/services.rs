@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use swarm_testkit::{Output, SLEEP, WEB_1, WEB_2};
+use swarm_testkit::{DockerRelease, Output, SLEEP, WEB_1, WEB_2};
 use swarm_tests::{TIMEOUT, expect_stdout, inspect_container, text_at};
 
 use super::{Setup, table};
@@ -161,7 +161,7 @@ fn expect_converged(setup: &Setup, output: Output, tasks: u64) -> Result<String>
     let progress = format!("overall progress: {tasks} out of {tasks} tasks");
     ensure!(stdout.contains(&progress), "{progress:?} is missing: {shown}");
     // Client 28 includes the service in the message.
-    let service = if setup.client.version.0 >= 28 { "verify: Service " } else { "verify: Service converged" };
+    let service = if setup.release == DockerRelease::Newest { "verify: Service " } else { "verify: Service converged" };
     ensure!(stdout.contains(service) && stdout.ends_with("converged"), "{shown}");
     Ok(first)
 }

@@ -45,7 +45,7 @@ pub(crate) fn tls_requires_a_client_certificate(setup: &Setup) -> Result<()> {
     let key = file("client-key.pem");
     let to = ["--host", &address, "--tlsverify", "--tlscacert", &ca];
     let with = [&to[..], &["--tlscert", &cert, "--tlskey", &key]].concat();
-    let docker = |args: &[&str]| host.exec(&setup.client.path.display().to_string(), args);
+    let docker = |args: &[&str]| host.exec(&setup.client.display().to_string(), args);
     expect_stdout(docker(&[&with[..], &["run", "--rm", BUSYBOX, "echo", "over TLS"]].concat())?, "over TLS")?;
     expect_stdout(docker(&[&with[..], &["info", "--format", "{{.Swarm.LocalNodeState}}"]].concat())?, "inactive")?;
 

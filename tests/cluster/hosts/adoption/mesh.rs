@@ -5,9 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use swarm_testkit::Cluster;
+use swarm_testkit::{Cluster, repository_root};
 use swarm_tests::TIMEOUT;
-use swarm_tests::walkthrough::repository_root;
 
 use super::application::sh;
 

@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, run_with_timeout};
+use swarm_testkit::{Cluster, repository_root, run_with_timeout, target_dir};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, expect_lines, swarm_stdout};
-use swarm_tests::walkthrough::{build_images, repository_root, target_dir};
+use swarm_tests::walkthrough::build_images;
 use swarm_tests::{TIMEOUT, swarm_info, task_containers_on};
 
 use application::{Orchestrator, SERVICES, expect_intact, expect_no_loss, expect_secret, read_traffic, sh};

@@ -51,7 +51,7 @@ pub(super) fn responses_cover_all_nodes(cluster: &Cluster) -> Result<()> {
     sh("$DOCKER plugin ls")?.fails_with("is not supported on the cluster socket")?;
     cluster.host(3).unix_request(&socket(cluster.host(3)), &Request::get("/volumes"))?.expect_error(503, "not a swarm manager")?;
 
-    let python = crate::compatibility::docker_py::ensure_venv("docker-py-cluster", &[crate::compatibility::docker_py::PACKAGE])?;
+    let python = crate::compatibility::docker_py::find_python()?;
     let program = "import docker
 for container in sorted(docker.from_env().containers.list(filters={'label': 'demo'}), key=lambda container: container.name):
     result = container.exec_run(['sh', '-c', 'echo -n out; exit 4'])

@@ -13,7 +13,7 @@ up [HOSTS]   create hosts (default 3), each with its own dockerd, and an agent o
              the binaries are built; they stay until `down`
   --ssh         run sshd on each host, for root and the sudo user ops
   --bare        start no agents
-  --engine DIR  use the dockerd in DIR (see scripts/newer_engine.sh)
+  --engine DIR  use the dockerd in DIR (see scripts/fetch.sh)
 shell [hN]   a root shell on a host (default h1); `swarm` and `docker` there talk to its agent
 run hN ...   run one command as in that shell
 list         list the testbeds

@@ -1,4 +1,4 @@
-# Starts sshd inside a test host. Arguments: the host's directory, the archive of fetch_sshd.sh.
+# Starts sshd inside a test host. Arguments: the host's directory, the archive of `scripts/fetch.sh sshd`.
 set -eu
 host_dir=$1
 archive=$2

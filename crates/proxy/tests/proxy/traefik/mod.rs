@@ -8,6 +8,7 @@ use swarm_protocol::proxy::Readiness;
 use table::{ProxyPorts, TABLE, send_request, start_services};
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn the_proxy_responds_as_traefik_does_except_where_the_table_says_so() {
     let specs = start_services().await;
     let mut proxy = TestProxy::start().await;

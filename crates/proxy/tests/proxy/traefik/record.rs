@@ -11,7 +11,7 @@ use swarm_types::ServiceSpec;
 use tokio::process::Command;
 
 #[tokio::test]
-#[ignore = "needs Traefik and rewrites requests.txt; scripts/record_traefik.sh runs it"]
+#[ignore = "not a test: scripts/record_traefik.sh rewrites requests.txt with it"]
 async fn record_the_responses_of_traefik() {
     let specs = start_services().await;
     let api_port = serve(move |request| {

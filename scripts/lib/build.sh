@@ -1,0 +1,59 @@
+# Builds the programs for tests, and times the steps of a run. Sourced in the root of the repository.
+# shellcheck shell=sh
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR="$target"
+mkdir -p "$target"
+steps=$target/steps.$$
+
+# Builds the programs, and the targets in the arguments. With all programs and one test, Cargo always selects the same features and
+# options, so no crate compiles twice.
+build_programs() {
+	cargo build --profile test --workspace --locked --bins --test stack "$@"
+}
+
+# Builds with an optimized manager and simulation into $optimized. The programs are copied, because the next build restores the others.
+optimized=$target/optimized
+build_optimized() {
+	build_programs --config .config/optimized.toml && (
+		cd "$target/debug" &&
+			install -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-simulation testbed cluster-tests chaos
+	)
+}
+
+as_root() {
+	if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --preserve-env env "PATH=$PATH:/usr/sbin" "$@"; fi
+}
+
+# Renews sudo's permission while this script runs, so that no prompt for a password follows a long build.
+keep_root() {
+	[ "$(id -u)" -ne 0 ] || return 0
+	while sleep 30 && kill -0 $$ && sudo --non-interactive true; do :; done >/dev/null 2>&1 &
+}
+
+# Prints the time and the CPU time of the whole machine, in seconds.
+read_clocks() {
+	echo "$(date +%s) $(awk '/^cpu / { print int(($2 + $3 + $4 + $7 + $8) / 100) }' /proc/stat)"
+}
+
+# usage: step NAME COMMAND... Runs the command, and records its times and its result. `set -e` has no effect in a function that it calls.
+step() (
+	# With a trap the shell waits for the cleanup of its command.
+	trap 'exit 130' HUP INT TERM
+	name=$1
+	shift
+	echo "==> $name" >&2
+	start=$(read_clocks)
+	code=0
+	"$@" || code=$?
+	[ "$code" -eq 0 ] || name="$name: FAILED"
+	echo "$start $(read_clocks)" | awk -v name="$name" '{ printf "%6d s %6d s  %s\n", $3 - $1, $4 - $2, name }' >>"$steps"
+	exit "$code"
+)
+
+print_steps() {
+	[ -e "$steps" ] || return 0
+	printf '\nThe slowest steps, with their time and the CPU time of the machine. Steps overlap.\n'
+	sort --numeric-sort --reverse "$steps"
+	rm "$steps"
+}

@@ -1,0 +1,163 @@
+//! Lists and runs the `#[test]` functions of the programs that Cargo has built.
+//!
+//! `cargo test` must pass for any user, so a test that needs more has an `#[ignore]` attribute. Its reason says what runs the test:
+//!
+//! | Reason | Runs in |
+//! |---|---|
+//! | `needs …` | `make test` |
+//! | `long: …` | a script of `make test-long` |
+//! | `not a test: …` | another test or a script, as its entry point |
+//! | any other | nothing, so it counts as skipped |
+
+use std::io::BufRead;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
+use swarm_testkit::{repository_root, run, run_with_timeout};
+
+use super::results::Results;
+use crate::scenario::{CHECK_TIMEOUT, Outcome};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// The tests that `cargo test` runs.
+    Unit,
+    All,
+}
+
+pub(super) struct CrateTest {
+    program: TestProgram,
+    name: String,
+    /// The reason of an `#[ignore]` attribute that no run honours.
+    skip_reason: Option<String>,
+}
+
+#[derive(Clone)]
+struct TestProgram {
+    path: PathBuf,
+    crate_dir: PathBuf,
+    is_integration_test: bool,
+}
+
+/// Reads Cargo's messages until its build ends, and asks each program for its tests.
+pub(super) fn list(messages: impl BufRead, selection: Selection) -> Result<Vec<CrateTest>> {
+    let mut programs = read_programs(messages)?;
+    // The slowest tests start first: those of the manager's processes, and then the other integration tests.
+    programs.sort_by_key(|program| (!program.is_integration_test, !program.crate_dir.ends_with("manager"), program.path.clone()));
+    let mut tests = Vec::new();
+    for program in programs {
+        let ignored = program.list_names(&["--ignored"])?;
+        for name in program.list_names(&[])? {
+            let skip_reason = match (ignored.contains(&name), selection) {
+                (false, _) => None,
+                (true, Selection::Unit) => continue,
+                (true, Selection::All) => match program.read_ignore_reason(&name)? {
+                    reason if reason.starts_with("needs ") => None,
+                    reason if reason.starts_with("long: ") || reason.starts_with("not a test: ") => continue,
+                    reason => Some(reason),
+                },
+            };
+            tests.push(CrateTest { program: program.clone(), name, skip_reason });
+        }
+    }
+    Ok(tests)
+}
+
+fn read_programs(messages: impl BufRead) -> Result<Vec<TestProgram>> {
+    let mut programs = Vec::new();
+    for line in messages.lines() {
+        let message: Value = serde_json::from_str(&line?).context("not a message of Cargo")?;
+        if message["reason"] == "build-finished" {
+            ensure!(message["success"] == true, "their build has failed, see above");
+            return Ok(programs);
+        }
+        if let Some(path) = message["executable"].as_str().filter(|_| message["profile"]["test"] == true) {
+            let crate_dir = message["manifest_path"].as_str().map(Path::new).and_then(Path::parent).context("no manifest")?.into();
+            programs.push(TestProgram { path: path.into(), crate_dir, is_integration_test: message["target"]["kind"][0] == "test" });
+        }
+    }
+    bail!("their build has not finished")
+}
+
+impl CrateTest {
+    /// For example `crates/planner drain::a_task_moves`.
+    pub(super) fn full_name(&self) -> String {
+        let dir = &self.program.crate_dir;
+        format!("{} {}", dir.strip_prefix(repository_root()).unwrap_or(dir).display(), self.name)
+    }
+
+    pub(super) fn run(&self, results: &Results) {
+        let started_at = Instant::now();
+        let outcome = match &self.skip_reason {
+            Some(reason) => Outcome::Skipped(format!("{} is ignored: {reason:?}", self.name)),
+            None => self.run_process().map_or_else(|error| Outcome::Failed(format!("{error:#}")), |()| Outcome::Passed),
+        };
+        results.record(self.full_name(), outcome, started_at.elapsed());
+        results.record_time(self.full_name(), started_at.elapsed());
+    }
+
+    fn run_process(&self) -> Result<()> {
+        let command = self.program.command(&["--exact", "--include-ignored", "--nocapture", &self.name]);
+        let printed = run_with_timeout(command, CHECK_TIMEOUT, None)?.ok()?;
+        ensure!(printed.contains("test result: ok. 1 passed"), "the program ended before its test:\n{printed}");
+        Ok(())
+    }
+}
+
+impl TestProgram {
+    fn list_names(&self, flags: &[&str]) -> Result<Vec<String>> {
+        let lines = run(self.command(&[&["--list", "--format", "terse"], flags].concat()))?.lines()?;
+        Ok(lines.iter().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
+    /// A program prints the reason only when it is asked to run the test.
+    fn read_ignore_reason(&self, name: &str) -> Result<String> {
+        let lines = run(self.command(&["--exact", name]))?.lines()?;
+        Ok(lines.iter().find_map(|line| Some(line.split_once(" ... ignored, ")?.1.to_owned())).unwrap_or_default())
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.path);
+        command.args(arguments).current_dir(&self.crate_dir);
+        command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn list_own_tests(last_message: &str, selection: Selection) -> Result<Vec<String>> {
+        let program = json!({"executable": std::env::current_exe()?, "manifest_path": "/Cargo.toml", "profile": {"test": true}});
+        let tests = list(format!("{program}\n{last_message}").as_bytes(), selection)?;
+        Ok(tests.iter().filter_map(|test| Some(test.name.split_once("::sample_")?.1.to_owned())).collect())
+    }
+
+    #[test]
+    #[ignore = "not a test: a sample for the listing"]
+    fn sample_entry_point() {}
+
+    #[test]
+    #[ignore = "needs root"]
+    fn sample_for_root() {
+        assert!(nix::unistd::geteuid().is_root());
+    }
+
+    #[test]
+    fn the_reason_of_an_ignored_test_selects_its_run() {
+        let finished = r#"{"reason": "build-finished", "success": true}"#;
+        assert_eq!(list_own_tests(finished, Selection::All).unwrap(), ["for_root"]);
+        assert!(list_own_tests(finished, Selection::Unit).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_failed_or_interrupted_build_is_an_error() {
+        for last_message in [r#"{"reason": "build-finished", "success": false}"#, ""] {
+            assert!(list_own_tests(last_message, Selection::All).is_err());
+        }
+    }
+}
