@@ -8,19 +8,13 @@ set -eu
 
 cd "$(dirname "$0")/.."
 
-install_packages() {
-	as_root=
-	[ "$(id -u)" -eq 0 ] || as_root=sudo
-	$as_root apt-get -q update
-	$as_root apt-get -q install --yes --no-install-recommends "$@"
-}
-
-{ command -v etcd && command -v etcdctl; } >/dev/null || install_packages etcd-server etcd-client
+sh scripts/setup.sh web hosts demo test bench
+sh scripts/fetch.sh oldest-docker newest-docker sshd
 
 case " $* " in *" proxy "*)
 	traefik=$PWD/target/traefik-3.7.1
 	PATH=$traefik/bin:$PATH:/usr/sbin
-	{ command -v haproxy && command -v h2load; } >/dev/null || install_packages haproxy nghttp2-client
+	sh scripts/setup.sh bench-proxy
 	# Debian has no Traefik.
 	command -v traefik >/dev/null || micromamba create -q -y -p "$traefik" -c conda-forge traefik=3.7.1
 	;;
@@ -38,8 +32,7 @@ esac
 
 case " $* " in *" hosts "*)
 	PATH=$PATH:/usr/sbin
-	{ command -v debootstrap && command -v systemd-nspawn && command -v dpkg-scanpackages; } >/dev/null ||
-		install_packages debootstrap systemd-container dpkg-dev
+	sh scripts/setup.sh systemd
 	;;
 esac
 

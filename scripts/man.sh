@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
-cargo build --quiet --locked --package swarm-cli
+cargo build --locked --package swarm-cli
 rm -rf "$target/man" "$target/completions"
 mkdir -p "$target/completions"
 "$target/debug/swarm" man "$target/man"

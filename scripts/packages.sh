@@ -11,10 +11,11 @@ out=target/packages
 root=$out/root
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/package-tools
 PATH=$tools/bin:$PATH
+sh scripts/setup.sh web packages
 
 # usage: install_tool NAME VERSION. Optimizing more than the compressor would take longer than the tool ever runs.
 install_tool() {
-	[ -x "$tools/bin/$1" ] || cargo install --quiet --locked --debug --root "$tools" "$1@$2" \
+	[ -x "$tools/bin/$1" ] || cargo install --locked --debug --root "$tools" "$1@$2" \
 		--config profile.dev.package.zstd-sys.opt-level=2
 }
 install_tool cargo-deb 3.8.0
@@ -24,6 +25,7 @@ bin_dir=${SWARM_BIN_DIR:-}
 if [ ! "$bin_dir" ]; then
 	# Zig links against any version of glibc. Unlike a static musl build, this keeps the host's name resolution and glibc's allocator.
 	if [ ! -x "$tools/bin/cargo-zigbuild" ]; then
+		echo "packages: installing Zig into $tools"
 		/usr/bin/python3 -m venv "$tools"
 		"$tools/bin/pip" install --quiet ziglang==0.14.1 cargo-zigbuild==0.20.1
 	fi

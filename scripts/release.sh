@@ -1,6 +1,6 @@
 #!/bin/sh
-# Sets the version, dates the changelog, builds the packages with their checksums, and commits and tags the result. It pushes nothing.
-# usage: release.sh VERSION
+# Sets the version, dates the changelog, builds the packages with their checksums, runs `make test-long` on them, and commits and tags the
+# result. It pushes nothing. usage: release.sh VERSION
 #
 # The work happens in a temporary worktree, so a failure leaves no commit, no tag and no package.
 set -eu
@@ -27,6 +27,7 @@ mkdir -p target/releases
 work=$(mktemp -d "$PWD/target/releases/work.XXXXXX")
 commit=
 clean_up() {
+	trap '' HUP INT TERM
 	# The release is complete when the branch has its commit.
 	if [ "$(git rev-parse HEAD)" != "$commit" ]; then
 		git update-ref -d "refs/tags/$tag"
@@ -34,6 +35,8 @@ clean_up() {
 	fi
 	rm -rf "$work"
 	git worktree prune
+	# The compiled tests have the path of the worktree, so Cargo must build them again.
+	git ls-files -z '*.rs' | xargs -0 touch --no-create
 }
 trap clean_up EXIT
 trap 'exit 130' HUP INT TERM
@@ -51,6 +54,7 @@ git worktree add --quiet --detach "$work"
 	git commit --quiet --all --message "release: set the version to $version"
 	# A release never packs binaries that were built elsewhere.
 	env -u SWARM_BIN_DIR make packages
+	MINUTES='' PACKAGES=target/packages sh scripts/test_long.sh
 	cd target/packages
 	sha256sum -- *.deb *.rpm *.tar.gz >SHA256SUMS
 )
@@ -58,5 +62,4 @@ commit=$(git -C "$work" rev-parse HEAD)
 mv "$work/target/packages" "$out"
 git tag --annotate --message "Swarm $version" "$tag" "$commit"
 git merge --quiet --ff-only "$commit"
-echo "release: $tag is tagged. Test its files with: make test-packages PACKAGES=$out"
-echo "release: Then publish them, and run: git push --follow-tags"
+echo "release: $tag is tested and tagged. Publish the files in $out, and run: git push --follow-tags"

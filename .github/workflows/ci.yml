@@ -1,4 +1,4 @@
-# Calls the same targets as .ci/run, and builds with the oldest supported Rust.
+# Calls the same targets as .ci/run, and builds with the oldest supported Rust. Each target installs what it needs.
 name: CI
 
 on:
@@ -21,21 +21,22 @@ jobs:
       - uses: actions/checkout@v4
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory "$PWD"
-      - run: rustup component add clippy rustfmt
-      - run: cargo install --locked --debug cargo-deny@0.19.0
       - run: make check
 
   test:
     runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [bookworm, trixie]
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95-${{ matrix.debian }}
       # The tests create namespaces and start dockerd. The volume keeps its data off the container's overlay file system.
       options: --privileged --init --volume /tmp
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
-      - run: cargo install --locked --debug cargo-nextest
       - run: make test
 
   oldest-rust:

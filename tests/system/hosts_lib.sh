@@ -3,7 +3,7 @@
 # Host N is hN at 192.0.2.N. The hosts reach only each other and the namespace "laptop". Their apt installs from a directory.
 . tests/system/systemd_lib.sh
 
-roots=$PWD/target/roots
+roots=$(realpath -m "${CARGO_TARGET_DIR:-target}")/roots
 work=$(mktemp -d)
 numbers=
 
@@ -17,7 +17,8 @@ create_roots() {
 	rm -rf --one-file-system "$bare" "$roots/hosts-docker"
 	mkdir -p "$bare/srv/packages/partial"
 	{
-		debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,procps,openssh-server,sudo,needrestart bookworm "$bare" &&
+		debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,procps,openssh-server,sudo,needrestart bookworm "$bare" \
+			${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} &&
 			in_root "$bare" 'apt-get update
 				apt-get install --yes --download-only -o Dir::Cache::Archives=/srv/packages docker.io nftables iptables apparmor
 				echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list

@@ -14,11 +14,11 @@ boot() {
 	packages=systemd-sysv,dbus,iproute2,procps,docker.io,nftables,iptables,apparmor,rpm
 	# Debian 13 has split the client off.
 	[ "$1" != trixie ] || packages=$packages,docker-cli
-	cache=$PWD/target/roots/$1
+	cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/roots/$1
 	if [ ! -e "$cache/complete" ]; then
 		rm -rf --one-file-system "$cache"
 		mkdir -p "$cache"
-		debootstrap --variant=minbase --include="$packages" "$1" "$cache" >"$cache.log" || fail "debootstrap, see $cache.log"
+		debootstrap --variant=minbase --include="$packages" "$1" "$cache" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} >"$cache.log" || fail "debootstrap, see $cache.log"
 		touch "$cache/complete"
 	fi
 	root=$(mktemp -d)

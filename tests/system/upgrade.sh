@@ -8,7 +8,9 @@
 # SWARM_UPGRADE_TO names the simulated release of an earlier run. SWARM_BIN_DIR names a finished build of this tree.
 set -eu
 cd "$(dirname "$0")/../.."
-scratch=$(mktemp -d)
+. scripts/lib/build.sh
+# The build is too large for a /tmp in memory.
+scratch=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM
 
@@ -50,28 +52,28 @@ patch_next_release() {
 	edit manager/src/dispatcher/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
 }
 
-# One small test target and xtask select the features and the build options of `make test`, so both share the compiled dependencies.
-build() { cargo build --profile test --workspace --test stack --bin xtask --bin swarm-agent --bin swarm-manager "$@"; }
-
 # The other build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
 build_other() {
-	tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' target/debug/.fingerprint target/debug/build \
-		target/debug/deps/lib* target/debug/deps/*.d | tar -xf - -C "$scratch"
-	(cd "$scratch" && export CARGO_INCREMENTAL=0 && build --target-dir target)
-	install -D -t target/upgrade "$scratch/target/debug/swarm-agent" "$scratch/target/debug/swarm-manager"
+	mkdir "$scratch/target"
+	(cd "$target" && tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' debug/.fingerprint debug/build debug/deps/lib* \
+		debug/deps/*.d) | tar -xf - -C "$scratch/target"
+	# One small test and xtask select the features and the options of `build_programs`.
+	(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --test stack --bin xtask \
+		--bin swarm-agent --bin swarm-manager)
+	install -D -t "$target/upgrade" "$scratch/target/debug/swarm-agent" "$scratch/target/debug/swarm-manager"
 }
 
-[ "${SWARM_BIN_DIR:-}" ] || build --locked --bin swarm --bin cluster-tests
+[ "${SWARM_BIN_DIR:-}" ] || build_programs
 if [ "${1:-}" ]; then
 	git archive "$1" | tar -xf - -C "$scratch"
 	build_other
-	export SWARM_UPGRADE_FROM="$PWD/target/upgrade"
+	export SWARM_UPGRADE_FROM="$target/upgrade"
 else
 	if [ ! "${SWARM_UPGRADE_TO:-}" ]; then
 		git ls-files -z --cached --others --exclude-standard | tar -cf - --null --ignore-failed-read -T - | tar -xf - -C "$scratch"
 		patch_next_release
 		build_other
 	fi
-	export SWARM_UPGRADE_TO="${SWARM_UPGRADE_TO:-$PWD/target/upgrade}" SWARM_UPGRADE_LABEL=swarm.next
+	export SWARM_UPGRADE_TO="${SWARM_UPGRADE_TO:-$target/upgrade}" SWARM_UPGRADE_LABEL=swarm.next
 fi
-sh scripts/isolated.sh "${SWARM_BIN_DIR:-target/debug}/cluster-tests" upgrade:
+sh scripts/isolated.sh "${SWARM_BIN_DIR:-$target/debug}/cluster-tests" upgrade:

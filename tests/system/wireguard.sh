@@ -1,19 +1,15 @@
 #!/bin/sh
-# Runs the tests of encrypted networks on Debian's kernel in QEMU, because the local kernel may lack WireGuard. Tests kernel
-# WireGuard on both sides, and against userspace WireGuard. Needs root for apt-get, qemu-system-x86, busybox-static, iproute2 and
-# nftables. Takes minutes, because the CPU is emulated.
+# Runs the tests of encrypted networks on Debian 12's kernel in QEMU, because the local kernel may lack WireGuard. Tests kernel
+# WireGuard on both sides, and against userspace WireGuard. Takes minutes, because the CPU is emulated.
 set -eu
 cd "$(dirname "$0")/../.."
 
-for tool in qemu-system-x86_64 busybox ip nft dpkg-deb; do
-	command -v "$tool" >/dev/null || {
-		echo "$tool is missing: apt-get install qemu-system-x86 busybox-static iproute2 nftables" >&2
-		exit 1
-	}
-done
+. scripts/lib/build.sh
+. scripts/lib/debian.sh
+sh scripts/setup.sh hosts emulator
+PATH=$PATH:/usr/sbin
 
-# The last word of cargo's line about the test program is its path.
-program=$(cargo test --locked --package swarm-dataplane --test it --no-run 2>&1 | sed -n 's/.*(\(.*it-[0-9a-f]*\))$/\1/p')
+program=$(build_programs --test it --message-format json-render-diagnostics | sed -n '/crates\/dataplane#/s/.*"executable":"\([^"]*\)".*/\1/p')
 [ -x "$program" ]
 
 dir=$(mktemp -d)
@@ -22,8 +18,9 @@ trap 'exit 1' HUP INT TERM
 root=$dir/root
 
 # The cloud kernel is the smallest. The metapackage only depends on the current version.
-image=$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9].*\)/\1/p' | head -n 1)
-(cd "$dir" && apt-get -qq -o APT::Sandbox::User=root download "$image")
+select_release bookworm
+image=$(release_apt --simulate install linux-image-cloud-amd64 | sed -n 's/^Inst \(linux-image-[0-9][^ ]*\) .*/\1/p')
+(cd "$dir" && release_apt download "$image")
 dpkg-deb --extract "$dir/$image"_*.deb "$dir/image"
 version=${image#linux-image-}
 
@@ -72,7 +69,8 @@ ip link set lo up
 busybox modprobe -a tun veth vxlan nf_conntrack_netlink nft_chain_nat nft_numgen nft_masq nft_ct
 echo "kernel \$(uname -r)"
 # The mixed test runs first, before WireGuard is loaded.
-encrypted --ignored --nocapture the_kernel_and_a_process 2>&1 && encrypted --test-threads 1 --nocapture encrypted:: 2>&1
+encrypted --ignored --nocapture the_kernel_and_a_process 2>&1 &&
+	encrypted --ignored --test-threads 1 --nocapture --skip the_kernel_and_a_process --skip throughput encrypted:: 2>&1
 echo "status \$?"
 poweroff -f
 END

@@ -1,0 +1,71 @@
+#!/bin/sh
+# Runs `make test` and everything that is too slow for it. A failed part does not stop the others. usage: test_long.sh [PART]...
+#
+# PACKAGES names a directory with finished packages to test, and SWARM_BIN_DIR one with finished programs to pack.
+set -eu
+cd "$(dirname "$0")/.."
+. scripts/lib/build.sh
+all_parts="test seeds chaos upgrades acme containerd wireguard packages"
+packed_programs=${SWARM_BIN_DIR:-}
+# The options of a partial run must not weaken this one.
+unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
+
+run_test() {
+	CHECK=yes sh scripts/test.sh test
+}
+
+run_seeds() {
+	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000
+}
+
+run_chaos() {
+	sh scripts/chaos.sh "${MINUTES:-}"
+}
+
+# During `make release`, HEAD is the new release. Tags may be missing in a clone.
+run_upgrades() {
+	release=$(git log --max-count 1 --format=%H --grep '^release: set the version' HEAD^ | grep .) || {
+		echo "test-long: the history has no release; run \`git fetch --unshallow\`" >&2
+		return 1
+	}
+	sh tests/system/upgrade.sh "$release" && sh tests/system/upgrade.sh
+}
+
+# A renewal by ARI takes about three minutes.
+run_acme() {
+	sh scripts/fetch.sh newest-pebble && run_checks "SWARM_NEWER_PEBBLE=$target/tools/newest-pebble/pebble" "ACME renewal:"
+}
+
+run_containerd() {
+	sh scripts/fetch.sh newest-docker && run_checks SWARM_ISOLATION_ON_NEWER_ENGINE=yes "access: the nodes isolate a restricted stack"
+}
+
+run_wireguard() {
+	sh tests/system/wireguard.sh
+}
+
+run_packages() {
+	sh scripts/setup.sh systemd || return
+	[ "${PACKAGES:-}" ] || SWARM_BIN_DIR=$packed_programs sh scripts/packages.sh || return
+	for script in systemd firewalls hosts; do as_root sh "tests/system/$script.sh" || return; done
+}
+
+# usage: run_checks VARIABLE=VALUE FILTER
+run_checks() {
+	sh scripts/setup.sh demo test && build_optimized && env "$1" sh scripts/isolated.sh "$optimized/cluster-tests" "$2"
+}
+
+for part; do
+	case " $all_parts " in *" $part "*) continue ;; esac
+	echo "test-long: there is no part $part; there are: $all_parts" >&2
+	exit 2
+done
+sh scripts/setup.sh hosts
+keep_root
+trap print_steps EXIT
+trap 'exit 130' HUP INT TERM
+status=0
+parts=${*:-$all_parts}
+for part in $parts; do step "$part" "run_$part" || status=1; done
+[ "$status" -eq 0 ] || echo "test-long: to repeat a failed part, run: make test-long PART=NAME" >&2
+exit "$status"
