@@ -11,7 +11,8 @@ set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../target}")
 cache=$target/examples
-# The images are the same on every machine.
+# The images are the same on every machine and for every user.
+umask 022
 release=bookworm
 archives=
 . "$here/../scripts/lib/debian.sh"
@@ -55,7 +56,7 @@ unpack() {
 	packages=$(list_archives "$@")
 	[ -n "$packages" ] || fail "apt names no packages for $*"
 	for package in $packages; do
-		dpkg-deb --fsys-tarfile "$package" | tar -x -C "$root" --keep-directory-symlink --no-same-owner \
+		dpkg-deb --fsys-tarfile "$package" | tar -x -C "$root" --keep-directory-symlink --no-same-owner --preserve-permissions \
 			--exclude './usr/share/doc' --exclude './usr/share/man' --exclude './usr/share/locale' --exclude './usr/share/info' \
 			--exclude './usr/share/lintian' --exclude './usr/share/bash-completion' --exclude './lib/systemd' \
 			--exclude './usr/share/icons' --exclude './usr/lib/x86_64-linux-gnu/gconv'
