@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use nix::sched::{CloneFlags, unshare};
 use rtnetlink::LinkVxlan;
 
-use crate::desired::Family;
 use crate::devices::kernel::Kernel;
 use crate::devices::netns::Netns;
 use crate::error::Error;
@@ -36,11 +35,7 @@ impl KernelFeatures {
                 let device = LinkVxlan::new(VXLAN, 1).build();
                 kernel.handle.link().add(device).execute().await.map_err(Error::netlink("create a VXLAN device"))
             });
-            Ok(Self {
-                nftables: nft::apply(SAMPLE_RULES),
-                vxlan,
-                conntrack: conntrack::purge_untranslated(Family::V4, |_, _| false).map(drop),
-            })
+            Ok(Self { nftables: nft::apply(SAMPLE_RULES), vxlan, conntrack: conntrack::check_support() })
         })
     }
 }

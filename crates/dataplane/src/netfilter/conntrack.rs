@@ -56,6 +56,11 @@ struct Flow {
     has_reply: bool,
 }
 
+/// Fails if the kernel lacks ctnetlink.
+pub(crate) fn check_support() -> Result<(), Error> {
+    list_flows(Family::V4).map(drop)
+}
+
 pub(crate) fn count_open_tcp(sources: IpNet, destination: IpAddr) -> Result<usize, Error> {
     let (_, flows) = list_flows(Family::of(destination))?;
     Ok(flows.iter().filter(|flow| flow.is_open_tcp && flow.destination == destination && sources.contains(&flow.source)).count())
@@ -104,6 +109,10 @@ fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
 }
 
 fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<usize, Error> {
+    // A dump walks the hash table of the whole kernel, however few flows the namespace has.
+    if std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|count| count.trim() == "0") {
+        return Ok(0);
+    }
     let (socket, flows) = list_flows(family)?;
     let mut purged = 0;
     for flow in flows.iter().filter(|flow| is_stale(flow)) {
