@@ -120,13 +120,16 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     let manager_pids = || Vec::from_iter((1..=MANAGERS).map(|number| cluster.agent(number).manager().map(|manager| manager.pid)));
     let before = manager_pids();
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
+    // Each call of the doctor waits for the paused manager. The nodes with a session there must not count as down meanwhile.
+    swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
+    // A node keeps its old deadline until the leader next hears of its session.
+    (1..=HOSTS).rev().try_for_each(|number| cluster.agent(number).restart())?;
+    wait_for_cluster(cluster)?;
     // A package manager renames the new program over the old one.
     let program = cluster.testbed().dir().join(NEW_BUILD).join("swarm-manager");
     fs::copy(&program, program.with_extension("new"))?;
     fs::rename(program.with_extension("new"), &program)?;
 
-    // Each call of the doctor waits for the paused manager. The nodes with a session there must not count as down meanwhile.
-    swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
     let paused = cluster.agent(3).manager().context("the manager does not run")?;
     paused.signal(Signal::SIGSTOP)?;
     let postponed = cluster.agent(1).restart().and_then(|()| {
