@@ -134,7 +134,8 @@ fn start(cluster: &Cluster, daemon: Daemon) -> Result<()> {
         Daemon::Dockerd(number) => {
             let host = cluster.host(number);
             // dockerd logs this before each retry while a driver is missing. The retries take 15 seconds in total.
-            let pauses = || Ok::<_, anyhow::Error>(fs::read_to_string(host.docker_log())?.matches(" plugin: ").count());
+            let is_pause = |line: &&str| line.contains(" plugin: ") && line.contains(", retrying in ");
+            let pauses = || fs::read_to_string(host.docker_log()).map(|log| log.lines().filter(is_pause).count());
             let before = pauses()?;
             host.start_dockerd()?;
             ensure!(pauses()? == before, "dockerd waited for the driver when it started");

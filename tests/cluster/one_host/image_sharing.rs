@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{AgentOptions, Cluster, DockerRelease, Host, Output, Testbed, run_with_timeout};
+use swarm_testkit::{AgentOptions, Cluster, DockerRelease, Host, Output, Request, Testbed, run_with_timeout};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{remove, service, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, create_service, expect_stdout, service_spec, text_at};
@@ -344,8 +344,11 @@ fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
     // The cache returns the older image, and the agent remembers the time of its tag longer than the engine does.
     build(cluster, 1, "moved", 1)?;
     cluster.until("the first build again", LONG_TIMEOUT, || expect_stdout(sh(cluster, 1, run)?, "1"))?;
-    let engine_events = "for n in $(seq 130); do $DOCKER volume rm $($DOCKER volume create); done";
-    sh(cluster, 1, engine_events)?.ok()?;
+    // The engine keeps its last 256 events.
+    for _ in 0..130 {
+        cluster.host(1).docker_api(&Request::post("/volumes/create", &serde_json::json!({"Name": "event"})))?.ok()?;
+        cluster.host(1).docker_api(&Request::new("DELETE", "/volumes/event"))?.ok()?;
+    }
     cluster.agent(1).restart()?;
     cluster.wait_ready(1, 2)?;
     cluster.until("the first build after a restart", LONG_TIMEOUT, || expect_stdout(sh(cluster, 1, run)?, "1"))?;

@@ -117,7 +117,9 @@ fn check_host_config(all: &TaskContainer) -> Result<()> {
     });
     expect_fields(config, &expected)?;
     // The cluster handles reservations and restarts, so the engine gets neither.
-    expect_empty(config, &["/MemoryReservation", "/CpuShares", "/RestartPolicy/Name"])
+    let restart_policy = &config["RestartPolicy"]["Name"];
+    ensure!(restart_policy == "" || restart_policy == "no", "the engine has the restart policy {restart_policy}");
+    expect_empty(config, &["/MemoryReservation", "/CpuShares"])
 }
 
 /// Checks the labels and the name by which tools find the containers of a service.

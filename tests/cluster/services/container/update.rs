@@ -18,7 +18,7 @@ pub(crate) fn adds_and_removes(cluster: &Cluster) -> Result<()> {
          --dns 192.0.2.1 --dns 192.0.2.2 --dns-option ndots:1 --dns-option timeout:1
          --dns-search a.test --dns-search b.test --host one:10.0.0.1 --host two:10.0.0.2
          --sysctl net.core.somaxconn=100 --sysctl net.ipv4.ip_unprivileged_port_start=0
-         --ulimit nofile=100:200 --ulimit core=5 --cap-add NET_ADMIN --cap-drop MKNOD
+         --ulimit nofile=100:200 --ulimit core=0 --cap-add NET_ADMIN --cap-drop MKNOD
          --publish mode=host,published=18081,target=81
          --publish mode=host,published=18082,target=82
          --user app --workdir /tmp --hostname first --entrypoint rest --stop-signal SIGTERM
