@@ -156,7 +156,8 @@ fn check_inside_container(cluster: &Cluster, all: &TaskContainer) -> Result<()> 
         ("stat -c %a /scratch", "1770"),
         ("awk '$2 == \"db\" {print $1}' /etc/hosts", "10.1.2.3"),
         ("awk '$2 == \"db6\" {print $1}' /etc/hosts", "fd00::1"),
-        ("cat /etc/resolv.conf", "search example.test\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2"),
+        // Docker 26 adds comments, and has another order.
+        ("grep '^[a-z]' /etc/resolv.conf | sort", "nameserver 192.0.2.1\nnameserver 192.0.2.2\noptions ndots:2\nsearch example.test"),
     ] {
         let found = all.exec(cluster, &["sh", "-c", script])?;
         ensure!(found == expected, "{script} should print {expected:?}: {found:?}");
