@@ -137,7 +137,8 @@ impl LeaderClient {
     async fn relay<R: DeserializeOwned>(&self, path: &str, message: &impl Serialize) -> Vec<R> {
         let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
         let requests = others.map(|other| async move {
-            let response = tokio::time::timeout(RELAY_TIMEOUT, self.peers.call(&other.addr, path, message)).await;
+            let response =
+                tokio::time::timeout(RELAY_TIMEOUT + self.peers.latency().margin(), self.peers.call(&other.addr, path, message)).await;
             let response = response.unwrap_or_else(|_| Err(RpcError::Timeout { addr: other.addr.clone() }));
             response
                 .inspect_err(
@@ -151,7 +152,7 @@ impl LeaderClient {
     /// Returns `None` if the manager does not respond.
     async fn query_has_leader(&self, addr: String) -> Option<bool> {
         let request = self.peers.call::<_, bool>(&addr, paths::DISPATCH_HAS_LEADER, &());
-        match tokio::time::timeout(HAS_LEADER_TIMEOUT, request).await {
+        match tokio::time::timeout(HAS_LEADER_TIMEOUT + self.peers.latency().margin(), request).await {
             Ok(Ok(has_leader)) => Some(has_leader),
             Ok(Err(error)) => {
                 tracing::debug!(error = crate::chain(&error), "could not query whether a manager knows a leader");

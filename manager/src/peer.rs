@@ -1,5 +1,9 @@
 //! Sends requests to other managers. All modules share one connection per address.
 
+mod latency;
+
+pub(crate) use latency::QuorumLatency;
+
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture, future::Shared};
@@ -19,8 +23,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Covers the TCP, TLS and HTTP/2 handshakes together. A slower peer counts as unreachable.
-pub const DIAL_TIMEOUT: Duration = Duration::from_millis(1000);
+/// A peer that accepts no TCP connection within this time counts as unreachable.
+pub const DIAL_TIMEOUT: Duration = ConnectOptions::MANAGER.dial_timeout;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member repeats its announcement more often than this, until the membership has its address.
 const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(10);
@@ -45,6 +49,7 @@ pub struct Peers {
     reachability: Reachability,
     /// The last announced address of each Raft id, with the time of the announcement.
     announced: Mutex<BTreeMap<u64, (String, Instant)>>,
+    latency: QuorumLatency,
 }
 
 impl Peers {
@@ -58,13 +63,25 @@ impl Peers {
             alternates: Mutex::default(),
             reachability: reachability.clone(),
         });
-        Self { transport: Arc::clone(&pool) as Arc<_>, pool: Some(pool), reachability, announced: Mutex::default() }
+        Self {
+            transport: Arc::clone(&pool) as Arc<_>,
+            pool: Some(pool),
+            reachability,
+            announced: Mutex::default(),
+            latency: QuorumLatency::default(),
+        }
     }
 
     /// The transport supplies the identity of the caller.
     #[must_use]
     pub fn with_transport(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, pool: None, reachability: Reachability::default(), announced: Mutex::default() }
+        Self {
+            transport,
+            pool: None,
+            reachability: Reachability::default(),
+            announced: Mutex::default(),
+            latency: QuorumLatency::default(),
+        }
     }
 
     /// Replaces the TLS settings. Later requests open new connections.
@@ -99,6 +116,10 @@ impl Peers {
     #[must_use]
     pub fn is_reachable(&self, addr: &str) -> Option<bool> {
         self.reachability.0.lock().expect("the lock is not poisoned").get(addr).copied()
+    }
+
+    pub(crate) fn latency(&self) -> &QuorumLatency {
+        &self.latency
     }
 
     pub(crate) fn record_announcement(&self, raft_id: u64, addr: &str) {
@@ -216,7 +237,7 @@ impl ConnectionPool {
         }
         let tls = Arc::clone(&self.tls.read().expect("the lock is not poisoned"));
         let connection = dial(addr.to_owned(), self.alternate(addr), tls, self.reachability.clone()).boxed().shared();
-        // The dial outlives its callers: Raft's timeouts are shorter than a handshake on a busy host.
+        // The dial outlives its callers, whose timeouts may be shorter than a handshake.
         tokio::spawn(connection.clone());
         connections.insert(addr.to_owned(), connection.clone());
         connection
@@ -239,11 +260,10 @@ async fn dial(
 }
 
 async fn open_connection(addr: &str, tls: Arc<ClientConfig>) -> Result<Connection<Body>, RpcError> {
-    match timeout(DIAL_TIMEOUT, Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER)).await {
+    match Connection::open(addr, tls, swarm_pki::manager_server_name(), ConnectOptions::MANAGER).await {
         // The HTTP/2 handshake failed, so no request was sent.
-        Ok(Err(RpcError::Broken { addr, reason })) => Err(RpcError::Connect { addr, reason }),
-        Ok(result) => result,
-        Err(elapsed) => Err(RpcError::connect(addr, elapsed)),
+        Err(RpcError::Broken { addr, reason }) => Err(RpcError::Connect { addr, reason }),
+        result => result,
     }
 }
 

@@ -28,8 +28,7 @@ pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// The largest HTTP/2 frame that a node or a manager accepts. Each frame of a file or an image costs a wake-up on every hop.
 pub const DATA_FRAME_BYTES_MAX: u32 = 128 << 10;
-/// Applies to the TCP handshake and to the TLS handshake separately.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The manager may have to forward the request to the leader and wait for a commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Certificates and lists of managers are far smaller.
@@ -40,6 +39,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// The connection settings in which agents and managers differ.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectOptions {
+    /// Limits the TCP handshake, which takes one round trip.
+    pub dial_timeout: Duration,
     /// The delay before another TCP attempt starts next to the pending ones.
     redial_after: Duration,
     ping_interval: Duration,
@@ -50,6 +51,7 @@ pub struct ConnectOptions {
 
 impl ConnectOptions {
     pub const AGENT: Self = Self {
+        dial_timeout: Duration::from_secs(5),
         // The kernel retransmits a lost SYN only after 1, 3 and 7 s. A host whose network has just returned must reconnect sooner.
         redial_after: Duration::from_millis(500),
         // Their sum is shorter than the grace period in which an agent must find another manager.
@@ -59,8 +61,13 @@ impl ConnectOptions {
     };
     /// A broken stream cannot resume, so it tolerates as long a silence as the manager does.
     pub const NODE_STREAM: Self = Self { ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(10), ..Self::AGENT };
-    pub const MANAGER: Self =
-        Self { redial_after: Duration::MAX, ping_interval: Duration::from_secs(2), ping_timeout: Duration::from_secs(3), is_pooled: true };
+    pub const MANAGER: Self = Self {
+        dial_timeout: Duration::from_secs(1),
+        redial_after: Duration::MAX,
+        ping_interval: Duration::from_secs(2),
+        ping_timeout: Duration::from_secs(3),
+        is_pooled: true,
+    };
 }
 
 /// An open connection whose requests have bodies of type `B`.
@@ -77,12 +84,12 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Connec
     /// Connects to `addr` (`HOST:PORT`). Spawns a loop that drives the connection until it closes.
     pub async fn open(addr: &str, tls: Arc<ClientConfig>, name: ServerName<'static>, options: ConnectOptions) -> Result<Self, RpcError> {
         let connect_error = |cause: io::Error| RpcError::connect(addr, cause);
-        let tcp = timeout(HANDSHAKE_TIMEOUT, dial(addr, options.redial_after)).await;
+        let tcp = timeout(options.dial_timeout, dial(addr, options.redial_after)).await;
         let tcp = tcp.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(connect_error)?;
         tcp.set_nodelay(true).map_err(connect_error)?;
         let local_addr = tcp.local_addr().map_err(connect_error)?;
 
-        let stream = timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(tls).connect(name, tcp)).await;
+        let stream = timeout(TLS_HANDSHAKE_TIMEOUT, TlsConnector::from(tls).connect(name, tcp)).await;
         let stream =
             stream.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|cause| match ClockFault::from_connection_error(&cause) {
                 Some(fault) => RpcError::Clock(fault),

@@ -19,7 +19,7 @@ use openraft::{
     Config, SnapshotPolicy,
     storage::{RaftLogReader, RaftLogStorage, RaftStateMachine},
 };
-use std::{num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
+use std::{num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_raftlog::{Keys, LogError, LogStatus, RaftLog, SnapshotStore};
 use tokio::sync::{Notify, watch};
 
@@ -88,7 +88,7 @@ impl RaftNode {
         let publisher = machine.publisher();
         let changes_since_snapshot = Arc::clone(&machine.changes_since_snapshot);
         let config = build_config(tuning)?;
-        let pipeline = Pipeline::new(Duration::from_millis(tuning.heartbeat_ms));
+        let pipeline = Arc::new(Pipeline::default());
         let vote_requests = election::VoteRequests::default();
         let is_paused = Arc::default();
         let network = Network {
@@ -105,7 +105,10 @@ impl RaftNode {
         let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline);
         let is_transferring = Arc::default();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
-        loops.spawn("leadership", watch_leadership(raft.clone(), raft_id, leadership_tx, Arc::clone(&is_transferring)));
+        loops.spawn(
+            "leadership",
+            watch_leadership(raft.clone(), raft_id, leadership_tx, peers.latency().clone(), Arc::clone(&is_transferring)),
+        );
         let (store, reads) =
             create_store(leadership_rx, &raft, raft_id, &publisher, Arc::clone(&peers), Arc::clone(&removal_hint), proposer);
         let rejected_snapshot_bytes = Arc::default();

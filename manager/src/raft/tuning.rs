@@ -9,10 +9,9 @@ pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const CATCH_UP_LAG_MAX: u64 = 100;
 
 /// The defaults suit a LAN. A failover takes the lease (`election_ms.end`) plus a random election timeout, about 0.9 s. They caused no
-/// spurious elections on a loaded machine.
+/// spurious elections on a loaded machine. Distance and slow disks lengthen the timeouts without a setting.
 #[derive(Debug, Clone)]
 pub struct Tuning {
-    /// The heartbeat interval, and the time after which an append is resent.
     pub heartbeat_ms: u64,
     /// A follower without a heartbeat for a random time in this range stands for election.
     pub election_ms: Range<u64>,

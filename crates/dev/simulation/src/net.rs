@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, Mutex},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 use swarm_manager::peer::Transport;
 use swarm_pki::{ClockFault, Peer};
@@ -25,6 +25,7 @@ const BREAK_AFTER: Duration = Duration::from_secs(5);
 const BROKEN_PERCENT: usize = 25;
 const RESENT_AFTER_MS: usize = 200;
 const RESENT_MS_MAX: usize = 1400;
+const LOSS_BETWEEN_SITES_PERCENT: usize = 3;
 /// How often a blocked stream checks whether the partition has healed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits the chunks in flight per stream.
@@ -48,7 +49,7 @@ enum Transit {
 
 /// A stream that closes without `End` was reset.
 enum Chunk {
-    Bytes(Bytes),
+    Bytes { bytes: Bytes, arrives_at: Instant },
     End,
 }
 
@@ -62,6 +63,9 @@ struct Inner {
     powered_off: BTreeSet<String>,
     loss_percent: usize,
     delay_ms_max: usize,
+    /// The site of each host. A host without a site is near all others.
+    sites: BTreeMap<String, usize>,
+    round_trip_between_sites: Duration,
 }
 
 /// All links. Cheap to clone.
@@ -74,8 +78,17 @@ fn host_of(addr: &str) -> &str {
 
 impl Net {
     pub(crate) fn new(seed: u64) -> Self {
-        let (ports, cuts, powered_off) = Default::default();
-        Self(Arc::new(Mutex::new(Inner { rng: Rng::new(seed), ports, cuts, powered_off, loss_percent: 0, delay_ms_max: 2 })))
+        let (ports, cuts, powered_off, sites, round_trip_between_sites) = Default::default();
+        Self(Arc::new(Mutex::new(Inner {
+            rng: Rng::new(seed),
+            ports,
+            cuts,
+            powered_off,
+            loss_percent: 0,
+            delay_ms_max: 2,
+            sites,
+            round_trip_between_sites,
+        })))
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Inner) -> T) -> T {
@@ -105,6 +118,14 @@ impl Net {
         self.with(|n| (n.loss_percent, n.delay_ms_max) = (loss_percent, delay_ms_max));
     }
 
+    /// Puts the hosts into these sites, in the order of their indexes.
+    pub(crate) fn set_sites(&self, sites: &[usize], round_trip: Duration) {
+        self.with(|n| {
+            n.sites = (0..).map(topology::host_ip).zip(sites.iter().copied()).collect();
+            n.round_trip_between_sites = round_trip;
+        });
+    }
+
     pub(crate) fn heal_cuts(&self) {
         self.with(|n| n.cuts.clear());
     }
@@ -120,7 +141,7 @@ impl Net {
                 }
                 let again = if is_lost { RESENT_AFTER_MS + n.rng.below(RESENT_MS_MAX) } else { 0 };
                 let delay = 1 + n.rng.below(n.delay_ms_max) + again;
-                Transit::Arrives(Duration::from_millis(delay as u64))
+                Transit::Arrives(Duration::from_millis(delay as u64) + n.draw_site_delay(from, to))
             }
         })
     }
@@ -148,7 +169,12 @@ impl Net {
             async move {
                 let mut receiver = receiver?;
                 match receiver.recv().await {
-                    Some(Chunk::Bytes(bytes)) => Some((Ok(bytes), Some(receiver))),
+                    Some(Chunk::Bytes { bytes, arrives_at }) => {
+                        if let Some(delay) = arrives_at.checked_duration_since(Instant::now()).filter(|delay| !delay.is_zero()) {
+                            tokio::time::sleep(delay).await;
+                        }
+                        Some((Ok(bytes), Some(receiver)))
+                    }
                     Some(Chunk::End) => None,
                     None => {
                         if net.is_cut(&from, &to) {
@@ -164,6 +190,18 @@ impl Net {
 }
 
 impl Inner {
+    /// Returns the time of one way, with TCP's retransmissions.
+    fn draw_site_delay(&mut self, from: &str, to: &str) -> Duration {
+        if self.sites.get(from).zip(self.sites.get(to)).is_none_or(|(from, to)| from == to) {
+            return Duration::ZERO;
+        }
+        let mut delay = self.round_trip_between_sites / 2;
+        while self.rng.percent(LOSS_BETWEEN_SITES_PERCENT) {
+            delay += self.round_trip_between_sites + Duration::from_millis(RESENT_AFTER_MS as u64);
+        }
+        delay
+    }
+
     fn is_cut(&self, from: &str, to: &str) -> bool {
         from != to
             && (self.powered_off.contains(to) || self.powered_off.contains(from) || self.cuts.contains(&(from.to_owned(), to.to_owned())))
@@ -178,7 +216,7 @@ async fn forward(net: Net, body: Body, from: String, to: String, sender: mpsc::S
             () = sender.closed() => return,
         };
         let chunk = match chunk {
-            Some(Ok(chunk)) => Chunk::Bytes(chunk),
+            Some(Ok(bytes)) => Chunk::Bytes { bytes, arrives_at: Instant::now() + net.with(|n| n.draw_site_delay(&from, &to)) },
             Some(Err(_)) => return,
             None => Chunk::End,
         };

@@ -4,6 +4,7 @@ mod autoscale;
 mod convergence;
 mod deployments;
 mod devices;
+mod distance;
 mod faults;
 mod networks;
 mod partitions;

@@ -82,6 +82,12 @@ fn a_connected_majority_works_during_a_partition() {
     assert!(output.status.success(), "{}", output_text(&output));
 }
 
+#[test]
+#[ignore = "needs an optimized build"]
+fn distant_managers_keep_their_leader_and_replace_a_dead_one() {
+    heal(9_000_000..9_000_012);
+}
+
 /// Asserts that a seed fails with one of `words` in its output.
 #[track_caller]
 fn assert_detected(bug: &str, words: &[&str]) {

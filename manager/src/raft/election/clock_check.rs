@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use swarm_pki::ClockFault;
 use swarm_protocol::MemberStatus;
 use swarm_rpc::RpcError;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,11 +31,14 @@ enum PeerClock {
     Fault(ClockFault),
 }
 
-/// Runs until Raft stops.
+/// Runs until Raft stops. The queries wait for no disk, so they also measure the latency of the quorum.
 pub(crate) async fn compare_clocks(node: RaftNode, fault: watch::Sender<Option<ClockFault>>) {
     let leadership = node.store().leadership();
     while leadership.has_changed().is_ok() {
-        let others: Vec<_> = query_peer_clocks(&node.store, &node.peers, node.raft_id).collect().await;
+        let started_at = Instant::now();
+        let responses = query_peer_clocks(&node.store, &node.peers, node.raft_id);
+        let (others, round_trips): (Vec<_>, Vec<_>) = responses.map(|clock| (clock, started_at.elapsed())).unzip().await;
+        node.peers.latency().record(&round_trips, count_voters(&node.store));
         let now = SystemTime::now();
         let found = find_fault(now, &others, count_voters(&node.store)).or(ClockFault::before_first_swarm(now));
         fault.send_if_modified(|known| {

@@ -1,6 +1,7 @@
 //! Derives the [`Leadership`] from openraft's metrics.
 
 use crate::{
+    peer::QuorumLatency,
     raft::{Member, Raft},
     store::Leadership,
 };
@@ -16,11 +17,17 @@ use swarm_types::RemoteManager;
 use tokio::sync::watch;
 
 /// A leader without a quorum acknowledgement for this long stops acting as the leader. It may have been replaced.
-const QUORUM_LOST_AFTER_MS: u64 = 3_000;
+const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes the leadership until Raft stops.
-pub(crate) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch::Sender<Leadership>, is_transferring: Arc<AtomicBool>) {
+pub(crate) async fn watch_leadership(
+    raft: Raft,
+    raft_id: u64,
+    leadership: watch::Sender<Leadership>,
+    latency: QuorumLatency,
+    is_transferring: Arc<AtomicBool>,
+) {
     let mut metrics = raft.metrics();
     let mut roles = raft.server_metrics();
     // The term in which this member leads, and its last log index at the start of that term. The member must apply the log up to there
@@ -39,6 +46,7 @@ pub(crate) async fn watch_leadership(raft: Raft, raft_id: u64, leadership: watch
             let current = match leadership_of(&metrics, raft_id) {
                 Leadership::Local { .. } if term_start.is_none_or(|(_, end)| applied < end) => Leadership::None,
                 Leadership::Local { .. } if is_transferring.load(Ordering::Relaxed) => Leadership::None,
+                Leadership::Local { .. } if !has_quorum(&metrics, QUORUM_LOST_AFTER + latency.margin()) => Leadership::None,
                 known => known,
             };
             (current, is_leader)
@@ -81,14 +89,18 @@ async fn role_changed(metrics: &mut Metrics, roles: &mut ServerMetrics, is_own: 
     metrics.wait_for(is_in_sync).await.map(drop)
 }
 
+fn has_quorum(metrics: &RaftMetrics<u64, Member>, silence_max: Duration) -> bool {
+    let is_only_voter = metrics.membership_config.membership().voter_ids().take(2).count() < 2;
+    is_only_voter || metrics.millis_since_quorum_ack.is_some_and(|since| Duration::from_millis(since) < silence_max)
+}
+
+/// Does not check that a local leader still has its quorum.
 pub(crate) fn leadership_of(metrics: &RaftMetrics<u64, Member>, raft_id: u64) -> Leadership {
     match metrics.current_leader {
         Some(id) if id == raft_id => {
             // Until an entry of its own term is applied, a new leader may lack writes that its predecessor acknowledged.
             let caught_up = metrics.last_applied.is_some_and(|l| l.leader_id.term == metrics.current_term);
-            let is_only_voter = metrics.membership_config.membership().voter_ids().take(2).count() < 2;
-            let has_quorum = is_only_voter || metrics.millis_since_quorum_ack.is_some_and(|since| since < QUORUM_LOST_AFTER_MS);
-            if metrics.state == ServerState::Leader && caught_up && has_quorum {
+            if metrics.state == ServerState::Leader && caught_up {
                 Leadership::Local { term: metrics.current_term }
             } else {
                 Leadership::None

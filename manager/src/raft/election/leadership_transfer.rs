@@ -66,7 +66,9 @@ async fn transfer(node: &RaftNode) -> bool {
         node.raft.runtime_config().heartbeat(!is_silent);
     };
     set_silent(true);
-    let replaced = tokio::time::timeout(TRANSFER_TIMEOUT + SYNCS_UNTIL_REPLACED * node.sync_time.average(), node.until_deposed()).await;
+    // The followers wait for one margin, and the election needs less than another.
+    let timeout = TRANSFER_TIMEOUT + SYNCS_UNTIL_REPLACED * node.sync_time.average() + 2 * node.peers.latency().margin();
+    let replaced = tokio::time::timeout(timeout, node.until_deposed()).await;
     set_silent(false);
     replaced.is_ok()
 }

@@ -1,12 +1,12 @@
 //! Decides when this manager starts an election.
 //!
 //! openraft 0.9 has one fixed range of election timeouts. If syncing a vote takes longer, each candidate restarts its election before the
-//! responses arrive. So this timer replaces openraft's. It adds the sync time of the local disk, and doubles after each election that ended
-//! with responses outstanding.
+//! responses arrive. So this timer replaces openraft's. It adds the sync time of the local disk and the latency of the quorum. It doubles
+//! after each election that ended with responses outstanding.
 //!
 //! Invariants:
 //! - A heartbeat that is queued behind a slow write counts, because openraft handles it before it reports the last leader contact.
-//! - Fast disks get the timeouts of [`super::Tuning`], even after the other managers were down for long.
+//! - Fast disks on a LAN get the timeouts of [`super::Tuning`], even after the other managers were down for long.
 //! - A candidate that has seen a longer log waits. Otherwise it would keep raising the term above that of the manager that can win.
 
 pub(super) mod clock_check;
@@ -30,7 +30,8 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 
 const DOUBLINGS_MAX: u32 = 4;
-/// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry.
+/// The candidate syncs its vote, then the other managers sync theirs, then the winner syncs its first entry. A message follows
+/// each sync.
 const SYNCS_PER_ELECTION: u32 = 3;
 /// Timeouts that a candidate waits after it has seen a longer log. The manager with that log needs one election to learn the term and
 /// another one to win.
@@ -85,11 +86,11 @@ impl ElectionTimeout {
         self.requests.saw_longer_log.store(false, Ordering::Relaxed);
     }
 
-    /// The timeout on a disk that takes `sync_time` for a sync.
-    fn get(&self, sync_time: Duration) -> Duration {
+    /// `step_time` is the time for one sync and the delivery of one message.
+    fn get(&self, step_time: Duration) -> Duration {
         let timeouts = if self.requests.saw_longer_log.load(Ordering::Relaxed) { TIMEOUTS_AFTER_LONGER_LOG } else { 1 };
-        // The random part grows with the sync time. Otherwise two candidates on slow disks would stay in step.
-        let syncs = (SYNCS_PER_ELECTION * sync_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
+        // The random part grows with that time. Otherwise two candidates on slow disks would stay in step.
+        let syncs = (SYNCS_PER_ELECTION * step_time).mul_f64(self.base.div_duration_f64(Duration::from_millis(self.range_ms.start)));
         (self.base * 2_u32.pow(self.doublings) + syncs) * timeouts
     }
 }
@@ -112,9 +113,12 @@ pub(super) async fn run(node: RaftNode, election_ms: Range<u64>, requests: VoteR
             timeout.reset();
         }
         let is_eligible = matches!(role, ServerState::Follower | ServerState::Candidate);
+        let latency = node.peers.latency();
+        let step_time = node.sync_time.average() + latency.round_trip() / 2;
         let wait = match role {
             ServerState::Follower if is_only_voter => Duration::ZERO,
-            _ => timeout.get(node.sync_time.average()) + if has_leader { lease } else { Duration::ZERO },
+            _ if has_leader => timeout.get(step_time) + lease + latency.margin(),
+            _ => timeout.get(step_time),
         };
         let due = last_contact.map_or_else(Instant::now, |last_contact| last_contact + wait);
         if is_eligible && due <= Instant::now() {

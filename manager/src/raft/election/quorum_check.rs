@@ -46,7 +46,7 @@ pub(crate) async fn run(node: RaftNode, is_paused: Arc<AtomicBool>) {
 }
 
 async fn pause_until_quorum(node: &RaftNode, is_paused: &AtomicBool) {
-    while !timeout(PROBE_TIMEOUT, reaches_quorum(node)).await.unwrap_or(false) {
+    while !timeout(PROBE_TIMEOUT + node.peers.latency().margin(), reaches_quorum(node)).await.unwrap_or(false) {
         if !is_paused.swap(true, Ordering::Relaxed) {
             tracing::warn!("the leader reaches no majority of the managers, and pauses its heartbeats so that they can elect another one");
         }

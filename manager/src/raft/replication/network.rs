@@ -1,6 +1,9 @@
 //! Sends Raft messages to other managers.
+//!
+//! openraft 0.9 sends a follower one request at a time. While that request is pending, the client sends heartbeats beside it, so neither
+//! distance nor a large entry causes an election. It never repeats pending entries, because the copies would congest a slow link.
 
-use super::pipeline::{AppendResult, PendingAppend, Pipeline};
+use super::pipeline::{AppendResult, Pipeline};
 use crate::{
     peer::Peers,
     raft::{
@@ -12,8 +15,9 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
-    LogId, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
+    OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
     error::{Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes},
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
@@ -29,11 +33,14 @@ use std::{
 };
 use swarm_protocol::paths;
 use swarm_rpc::RpcError;
+use tokio::time::{Instant, MissedTickBehavior};
 
 /// The retry interval for an unreachable peer. A restarted manager is reached within two heartbeats.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A follower confirms a read only after its current sync, which can be slow.
-const READ_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A follower confirms a heartbeat or a read only after its current sync, which can be slow.
+const EMPTY_APPEND_TIMEOUT: Duration = Duration::from_secs(3);
+/// Allows for megabytes on a lossy link. A dead connection fails much earlier.
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Creates a [`PeerClient`] per member.
 #[derive(Clone)]
@@ -107,8 +114,8 @@ impl PeerClient {
     }
 
     /// Sends an encoded `AppendEntries` request.
-    pub(super) async fn append_encoded(&self, message: Bytes, timeout: Duration) -> AppendResult {
-        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, timeout).await
+    pub(super) async fn append_encoded(&self, message: Bytes) -> AppendResult {
+        self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, ENTRIES_TIMEOUT).await
     }
 
     async fn call_encoded<A, E>(
@@ -129,45 +136,38 @@ impl PeerClient {
             Ok(Ok(Ok(response))) => Ok(response),
             Ok(Ok(Err(refused))) => Err(RPCError::RemoteError(RemoteError::new(self.target, refused))),
             Ok(Err(error)) => Err(rpc_error(&error)),
-            Err(_) => Err(self.timed_out(kind, timeout).into()),
+            Err(_) => Err(Timeout { action: kind, id: self.raft_id, target: self.target, timeout }.into()),
         }
     }
 
-    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Timeout<u64> {
-        Timeout { action, id: self.raft_id, target: self.target, timeout }
+    /// Sends `heartbeat` after each interval, until the follower accepts one or names a higher vote.
+    async fn send_heartbeats(&self, heartbeat: &AppendEntriesRequest<TypeConfig>, interval: Duration) -> AppendEntriesResponse<u64> {
+        let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut responses = FuturesUnordered::new();
+        loop {
+            // Both are cancel-safe.
+            tokio::select! {
+                biased;
+                Some(response) = responses.next() => match response {
+                    // A report of no progress needs a previous log id.
+                    Ok(Ok(response @ AppendEntriesResponse::Success)) if heartbeat.prev_log_id.is_some() => return response,
+                    Ok(Ok(response @ AppendEntriesResponse::HigherVote(_))) => return response,
+                    // The pending request reports conflicts and errors.
+                    _ => {}
+                },
+                _ = ticks.tick() => if !self.is_paused.load(Ordering::Relaxed) {
+                    let client = self.clone();
+                    let heartbeat = heartbeat.clone();
+                    // The request outlives this call, because HTTP/2 closes a connection with many cancelled requests.
+                    responses.push(tokio::spawn(async move { client.send_empty_append(&heartbeat).await }));
+                },
+            }
+        }
     }
 
-    /// Waits for the response to entries in flight. While large entries are pending, also sends a heartbeat so that the follower starts no
-    /// election.
-    ///
-    /// Returns `None` if the heartbeat succeeds first. The caller then reports no progress, and openraft requests the entries again.
-    async fn response_or_heartbeat(
-        &self,
-        pending: PendingAppend,
-        last: LogId<u64>,
-        heartbeat: AppendEntriesRequest<TypeConfig>,
-        timeout: Duration,
-    ) -> Option<AppendResult> {
-        // A report of no progress needs a previous log id.
-        let may_take_long = pending.is_large && heartbeat.prev_log_id.is_some();
-        let response = pending.response(last);
-        tokio::pin!(response);
-        if !may_take_long {
-            return Some(response.await);
-        }
-        if let Ok(response) = tokio::time::timeout(timeout / 4, &mut response).await {
-            return Some(response);
-        }
-        tokio::select! {
-            biased;
-            response = &mut response => Some(response),
-            heartbeat_result = self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &heartbeat, timeout) => match heartbeat_result {
-                Ok(AppendEntriesResponse::Success) => None,
-                Ok(AppendEntriesResponse::HigherVote(_)) => Some(heartbeat_result),
-                // This result says nothing about the entries.
-                Ok(AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict) | Err(_) => Some(response.await),
-            },
-        }
+    async fn send_empty_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> AppendResult {
+        self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, request, EMPTY_APPEND_TIMEOUT + self.peers.latency().margin()).await
     }
 }
 
@@ -196,25 +196,32 @@ fn must_back_off(error: &RpcError) -> bool {
 }
 
 impl PeerClient {
-    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, timeout: Duration) -> AppendResult {
+    async fn append(&mut self, rpc: AppendEntriesRequest<TypeConfig>, heartbeat_interval: Duration) -> AppendResult {
         let vote = rpc.vote;
         let before = rpc.prev_log_id;
-        let (Some(pipeline), last) = (self.pipeline.upgrade(), rpc.entries.last().map(|entry| entry.log_id)) else {
-            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await;
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let Some(pipeline) = self.pipeline.upgrade() else {
+            return self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, RPC_TIMEOUT_MAX).await;
         };
-        let response = if let Some(last) = last {
-            self.replicates = true;
-            let pending =
-                pipeline.begin_append(self.target, self, &rpc, last).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-            let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
-            match self.response_or_heartbeat(pending, last, heartbeat, timeout).await {
-                Some(response) => response,
-                None => return Ok(AppendEntriesResponse::PartialSuccess(before)),
+        self.replicates |= last.is_some();
+        let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
+        let request = async {
+            match last {
+                Some(last) => pipeline.begin_append(self.target, self, &rpc, last).map_err(|e| NetworkError::new(&e))?.response(last).await,
+                None if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await => {
+                    Ok(AppendEntriesResponse::Success)
+                }
+                None => self.send_empty_append(&rpc).await,
             }
-        } else if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await {
-            return Ok(AppendEntriesResponse::Success);
-        } else {
-            self.call(RPCTypes::AppendEntries, paths::RAFT_APPEND, &rpc, timeout).await
+        };
+        let response = tokio::select! {
+            biased;
+            response = request => response,
+            response = self.send_heartbeats(&heartbeat, heartbeat_interval), if self.replicates => match response {
+                // openraft counts the follower for the quorum, and its next request joins the entries in flight.
+                AppendEntriesResponse::Success if last.is_some() => return Ok(AppendEntriesResponse::PartialSuccess(before)),
+                response => Ok(response),
+            },
         };
         pipeline.finish_append(self.target, vote, before, last, &response);
         response
@@ -231,11 +238,8 @@ impl RaftNetwork<TypeConfig> for PeerClient {
             return Err(RPCError::Unreachable(Unreachable::new(&std::io::Error::other("this leader reaches no quorum"))));
         }
         let vote = rpc.vote;
-        // Replication messages also serve as heartbeats, so they time out after one heartbeat interval and are resent.
-        let timeout = if self.replicates || !rpc.entries.is_empty() { option.hard_ttl() } else { READ_CONFIRMATION_TIMEOUT };
-        let response = tokio::time::timeout(timeout, self.append(rpc, timeout))
-            .await
-            .map_err(|_| self.timed_out(RPCTypes::AppendEntries, timeout))??;
+        // openraft passes its heartbeat interval as the timeout.
+        let response = self.append(rpc, option.hard_ttl()).await?;
         require_possible(&vote, response).map_err(RPCError::Unreachable)
     }
 

@@ -11,14 +11,14 @@
 //! - Its response is reused only for a request with the same vote. That request either starts with the same entries, or is empty, began
 //!   before the response arrived, and has no later previous log id.
 //! - A follower gets one pipelined request at a time, and only if it is known to have all earlier entries.
-//! - A large request continues after openraft's timeout, and a retry joins it. On a busy host a restarted transfer would never finish.
+//! - A request continues after openraft's timeout, and a retry joins it. On a busy host a restarted transfer would never finish.
 //! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as a snapshot, but a restart loses it.
 //! - A vote costs one sync. Its committed flag is synced with the next write.
 //! - A restarted leader never continues its term. Followers may hold entries that it lost, and it would reuse their log ids. So its vote is
 //!   read back as uncommitted, which forces a new election.
 
 use super::network::PeerClient;
-use crate::raft::{Member, QUORUM_TIMEOUT, TypeConfig};
+use crate::raft::{Member, TypeConfig};
 use bytes::Bytes;
 use openraft::{
     Entry, EntryPayload, LogId, LogState, OptionalSend, RaftLogReader, StorageError, Vote,
@@ -46,8 +46,6 @@ const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(3);
 const MESSAGES_KEPT_MAX: usize = 4;
 /// Limits the buffered bytes. The newest request is always kept.
 const BYTES_KEPT_MAX: usize = 4 << 20;
-/// A request up to this size is cheap to resend.
-const LARGE_BYTES: usize = 64 << 10;
 /// The commit index is saved once per this many entries. A stale index only makes a restarted manager apply the last entries later. After a
 /// membership change every commit is saved for this many entries, because a restarted manager must know of demotions before it accepts Raft
 /// messages.
@@ -64,14 +62,13 @@ async fn wait_for_response(mut response: ResponseReceiver) -> Option<Arc<AppendR
 }
 
 /// The leader's replication state, shared by its log and its peer clients.
+#[derive(Default)]
 pub struct Pipeline {
     state: Mutex<ReplicationState>,
     /// Signals each append on the leader.
     appended: Notify,
     /// Counts the truncations of this member's log by another leader.
     truncations: AtomicU64,
-    /// The request timeout, which equals openraft's.
-    timeout: Duration,
 }
 
 #[derive(Default)]
@@ -95,23 +92,7 @@ struct EncodedAppend {
     vote: Vote<u64>,
     before: EntryId,
     last: EntryId,
-    encoded: AppendBody,
-}
-
-#[derive(Clone)]
-struct AppendBody {
-    bytes: Bytes,
-    is_large: bool,
-}
-
-impl AppendBody {
-    /// A compressed entry counts as large, because the follower decodes it before it responds.
-    fn encode(message: &AppendEntriesRequest<TypeConfig>) -> Result<Self, rmp_serde::encode::Error> {
-        let is_compressed =
-            |entry: &Entry<_>| matches!(&entry.payload, EntryPayload::<TypeConfig>::Normal(proposal) if proposal.is_compressed());
-        let bytes = PeerClient::encode(message)?;
-        Ok(Self { is_large: bytes.len() > LARGE_BYTES || message.entries.iter().any(is_compressed), bytes })
-    }
+    encoded: Bytes,
 }
 
 /// A sent request whose response openraft has not consumed.
@@ -119,7 +100,6 @@ struct InFlightAppend {
     vote: Vote<u64>,
     before: Option<EntryId>,
     last: EntryId,
-    is_large: bool,
     response: ResponseReceiver,
 }
 
@@ -140,8 +120,6 @@ impl InFlightAppend {
 /// A handle to the response of a sent request.
 pub(crate) struct PendingAppend {
     last: EntryId,
-    /// A large request may take longer than a heartbeat interval.
-    pub(super) is_large: bool,
     response: ResponseReceiver,
 }
 
@@ -168,24 +146,22 @@ impl Follower {
     }
 
     /// Sends the next buffered request, unless one is in flight.
-    fn send_next(&mut self, recent: &VecDeque<EncodedAppend>, timeout: Duration) {
+    fn send_next(&mut self, recent: &VecDeque<EncodedAppend>) {
         let (Some((vote, matched)), None) = (self.matching, &self.in_flight) else { return };
         let Some(next) = recent.iter().find(|m| m.vote == vote && m.before == matched) else { return };
-        self.send(vote, Some(next.before), next.last, next.encoded.clone(), timeout);
+        self.send(vote, Some(next.before), next.last, next.encoded.clone());
     }
 
-    /// Sends a request, replacing any in flight. A large request gets the same timeout as a proposal.
-    fn send(&mut self, vote: Vote<u64>, before: Option<EntryId>, last: EntryId, encoded: AppendBody, timeout: Duration) -> PendingAppend {
-        let AppendBody { bytes, is_large } = encoded;
-        let timeout = if is_large { QUORUM_TIMEOUT } else { timeout };
+    /// Sends a request, replacing any in flight.
+    fn send(&mut self, vote: Vote<u64>, before: Option<EntryId>, last: EntryId, encoded: Bytes) -> PendingAppend {
         let (sender, response) = watch::channel(None);
-        self.in_flight = Some(InFlightAppend { vote, before, last, is_large, response: response.clone() });
+        self.in_flight = Some(InFlightAppend { vote, before, last, response: response.clone() });
         let client = self.client.clone();
         tokio::spawn(async move {
             // The receiver is gone if openraft sent different entries meanwhile.
-            drop(sender.send(Some(Arc::new(client.append_encoded(bytes, timeout).await))));
+            drop(sender.send(Some(Arc::new(client.append_encoded(encoded).await))));
         });
-        PendingAppend { last, is_large, response }
+        PendingAppend { last, response }
     }
 
     /// Whether the follower may still lack the entry `last`.
@@ -197,18 +173,14 @@ impl Follower {
 impl ReplicationState {
     fn buffer(&mut self, message: EncodedAppend) {
         self.recent.push_back(message);
-        let mut bytes: usize = self.recent.iter().map(|m| m.encoded.bytes.len()).sum();
+        let mut bytes: usize = self.recent.iter().map(|m| m.encoded.len()).sum();
         while self.recent.len() > MESSAGES_KEPT_MAX || (bytes > BYTES_KEPT_MAX && self.recent.len() > 1) {
-            bytes -= self.recent.pop_front().map_or(0, |m| m.encoded.bytes.len());
+            bytes -= self.recent.pop_front().map_or(0, |m| m.encoded.len());
         }
     }
 }
 
 impl Pipeline {
-    pub(crate) fn new(timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default(), appended: Notify::new(), truncations: AtomicU64::new(0), timeout })
-    }
-
     fn state(&self) -> MutexGuard<'_, ReplicationState> {
         self.state.lock().expect("the lock is not poisoned")
     }
@@ -240,14 +212,14 @@ impl Pipeline {
         let message = AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: Some(before), entries, leader_commit };
         let is_needed = state.followers.values().any(|f| f.matching.is_none_or(|(at, _)| at == vote));
         if is_needed {
-            match AppendBody::encode(&message) {
+            match PeerClient::encode(&message) {
                 Ok(encoded) => state.buffer(EncodedAppend { vote, before, last, encoded }),
                 // The encoding error recurs, and is reported, when openraft sends the entries.
                 Err(_) => state.recent.clear(),
             }
         }
         for follower in state.followers.values_mut() {
-            follower.send_next(&state.recent, self.timeout);
+            follower.send_next(&state.recent);
         }
         self.appended.notify_waiters();
         message.entries
@@ -277,15 +249,15 @@ impl Pipeline {
         follower.matching = None;
         match &follower.in_flight {
             Some(in_flight) if in_flight.is_prefix_of(message) && in_flight.is_reusable() => {
-                Ok(PendingAppend { last: in_flight.last, is_large: in_flight.is_large, response: in_flight.response.clone() })
+                Ok(PendingAppend { last: in_flight.last, response: in_flight.response.clone() })
             }
-            _ => Ok(follower.send(message.vote, message.prev_log_id, last, AppendBody::encode(message)?, self.timeout)),
+            _ => Ok(follower.send(message.vote, message.prev_log_id, last, PeerClient::encode(message)?)),
         }
     }
 
     /// Whether an empty request after `before` can be omitted, because the follower acknowledges pipelined entries meanwhile.
     ///
-    /// The follower may have sent that acknowledgement up to one heartbeat earlier. That is safe, because read confirmations never use this
+    /// The follower may have sent that acknowledgement before this request. That is safe, because read confirmations never use this
     /// path.
     pub(super) async fn can_skip_empty_append(&self, target: u64, vote: Vote<u64>, before: Option<EntryId>) -> bool {
         let Some(before) = before else { return false };
@@ -305,9 +277,8 @@ impl Pipeline {
                 let state = self.state();
                 match state.followers.get(&target).and_then(|f| f.in_flight.as_ref()) {
                     Some(in_flight) if in_flight.vote == vote && in_flight.before >= Some(before) => {
-                        // A follower that is receiving large entries still needs heartbeats.
-                        let responds_soon = in_flight.response.borrow().is_none() && !in_flight.is_large;
-                        return responds_soon.then(|| in_flight.response.clone());
+                        let is_pending = in_flight.response.borrow().is_none();
+                        return is_pending.then(|| in_flight.response.clone());
                     }
                     // The log has entries that were not pipelined. openraft must not be delayed in sending them.
                     _ if state.end != Some((vote, before)) => return None,
@@ -339,7 +310,7 @@ impl Pipeline {
                 follower.in_flight = None;
             }
             follower.matching = matched.map(|matched| (vote, matched));
-            follower.send_next(&state.recent, self.timeout);
+            follower.send_next(&state.recent);
         }
         while state.recent.front().is_some_and(|m| !state.followers.values().any(|f| f.may_need(m.last))) {
             state.recent.pop_front();

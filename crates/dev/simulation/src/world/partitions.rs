@@ -77,12 +77,7 @@ pub(super) fn check_partition(world: &mut World, seed: u64) -> Result<(), String
     let partition = PARTITIONS[seed as usize % PARTITIONS.len()];
     // Without writes an isolated manager has a complete log, and can win votes.
     let is_idle = seed / PARTITIONS.len() as u64 % 4 < 2;
-    // The operator changes no role, and the nodes have the grace period of a real cluster.
-    world.operator.heal.store(true, Ordering::Relaxed);
-    world.hosts.iter_mut().for_each(|host| host.manager_setup.heartbeat_period = None);
-    // The intruder's node has no agent, and would go down during the partition.
-    world.hosts[0].manager_setup.initial_nodes.iter_mut().for_each(|nodes| nodes.retain(|(host, _)| *host < NODES));
-    world.bootstrap()?;
+    bootstrap_stable_cluster(world)?;
     if is_idle {
         world.clients_stop.store(true, Ordering::Relaxed);
         wait_until_idle(world)?;
@@ -125,6 +120,15 @@ pub(super) fn check_partition(world: &mut World, seed: u64) -> Result<(), String
     world.converge()
 }
 
+/// The operator changes no role, and the nodes have the grace period of a real cluster.
+pub(super) fn bootstrap_stable_cluster(world: &mut World) -> Result<(), String> {
+    world.operator.heal.store(true, Ordering::Relaxed);
+    world.hosts.iter_mut().for_each(|host| host.manager_setup.heartbeat_period = None);
+    // The intruder's node has no agent, and would go down.
+    world.hosts[0].manager_setup.initial_nodes.iter_mut().for_each(|nodes| nodes.retain(|(host, _)| *host < NODES));
+    world.bootstrap()
+}
+
 /// Waits for convergence, and for the last requests of the clients and the end of their updates.
 fn wait_until_idle(world: &mut World) -> Result<(), String> {
     loop {
@@ -156,7 +160,7 @@ fn cut_links(world: &mut World, partition: Partition) -> Result<(), String> {
 }
 
 /// Returns the hosts whose node was down at some time.
-fn run_for(world: &mut World, span: Duration) -> Result<BTreeSet<usize>, String> {
+pub(super) fn run_for(world: &mut World, span: Duration) -> Result<BTreeSet<usize>, String> {
     let end = world.now + span;
     let mut down = BTreeSet::new();
     while world.now < end {
@@ -178,8 +182,8 @@ fn are_connected(world: &World, one: usize, other: usize) -> bool {
 }
 
 /// Makes one attempt to create a config, and returns its name.
-fn start_write(world: &World, manager: usize) -> String {
-    let name = format!("through-{manager}");
+pub(super) fn start_write(world: &World, manager: usize) -> String {
+    let name = format!("through-{manager}-at-{}", world.now.as_millis());
     let config = name.clone();
     let connector = client::connector(&world.net, "operator");
     let oracle = world.oracle.clone();

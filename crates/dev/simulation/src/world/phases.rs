@@ -1,6 +1,6 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
-use super::{CLIENTS, World, autoscale, deployments, devices, partitions, rebalance, schedules, sidecars, volumes};
+use super::{CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, volumes};
 use crate::{
     bug::Bug,
     client::{self, KEY_PREFIX, KEYS},
@@ -11,6 +11,8 @@ use std::{collections::BTreeSet, ops::Range, path::Path, sync::atomic::Ordering,
 const CLOCK_SKEW_PERCENT: usize = 15;
 /// One in this many worlds ends with the deployment of a stack.
 const DEPLOYMENT_EVERY: u64 = 11;
+/// In one of this many worlds the hosts are in distant sites.
+const SITES_EVERY: u64 = 7;
 /// One in this many worlds ends with a rebalance.
 const REBALANCE_EVERY: u64 = 101;
 /// One in this many worlds ends with a job on a schedule.
@@ -68,6 +70,13 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
     if partitions::SEEDS.contains(&seed) {
         partitions::check_partition(world, seed)?;
         return check_histories(world);
+    }
+    if distance::SEEDS.contains(&seed) {
+        distance::check_distance(world, seed)?;
+        return check_histories(world);
+    }
+    if seed % SITES_EVERY == 5 {
+        distance::draw_sites(world);
     }
     world.bootstrap()?;
     world.inject_faults()?;
