@@ -13,12 +13,13 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use std::time::Duration;
 use swarm_protocol::{Caller, ManagerStatus};
-use swarm_types::{Finding, LocalNodeState};
+use swarm_types::{Finding, LocalNodeState, Severity};
 use tokio::time::timeout;
 
 /// Longer than the manager's own timeout, whose error says more.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(25);
 const QUORUM_ADVICE: &str = "Start more than half of the managers. If they are lost, run `swarm init --force-new-cluster`";
+const RUNNING_QUORUM_ADVICE: &str = "Most managers run, so check the network between them and their disks, and read their logs";
 
 impl HostApi {
     pub(crate) async fn doctor(&self, query: &str, caller: &Caller) -> Result<Response<Body>, ApiError> {
@@ -54,6 +55,7 @@ impl HostApi {
         if !findings.iter().any(|finding| finding.node_id == view.node_id && finding.check == "engine") {
             findings.extend(on_this_node(doctor.check_node().await));
         }
+        correct_quorum_advice(&mut findings);
         findings.extend(on_this_node(check_membership(&view, manager.unwrap_or_default())));
         Ok(reply::json(StatusCode::OK, &findings))
     }
@@ -66,6 +68,17 @@ impl HostApi {
             return Err(response.error_message());
         }
         serde_json::from_slice(&response.body).map_err(|error| error.to_string())
+    }
+}
+
+/// `--force-new-cluster` can lose writes, so it is no advice while this manager reaches a majority.
+fn correct_quorum_advice(findings: &mut [Finding]) {
+    let paths = findings.iter().filter(|finding| finding.check == "manager-path");
+    let reached = paths.clone().filter(|finding| finding.severity == Severity::Ok).count();
+    if reached > 0 && 2 * reached >= paths.count() {
+        for finding in findings.iter_mut().filter(|finding| finding.advice == QUORUM_ADVICE) {
+            RUNNING_QUORUM_ADVICE.clone_into(&mut finding.advice);
+        }
     }
 }
 
@@ -82,4 +95,20 @@ fn check_membership(view: &NodeView, manager: ManagerStatus) -> Vec<Finding> {
     };
     let clock = manager.clock_fault.map(|fault| Finding::error("clock", fault, "Enable NTP on all hosts"));
     std::iter::once(state).chain(clock).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forced_cluster_is_advised_only_without_a_reachable_majority() {
+        for (reached, unreached, advice) in [(1, 1, RUNNING_QUORUM_ADVICE), (0, 2, QUORUM_ADVICE), (1, 2, QUORUM_ADVICE)] {
+            let mut findings = vec![Finding::error("quorum", "", QUORUM_ADVICE)];
+            findings.extend(vec![Finding::ok("manager-path", ""); reached]);
+            findings.extend(vec![Finding::error("manager-path", "", ""); unreached]);
+            correct_quorum_advice(&mut findings);
+            assert_eq!(findings[0].advice, advice);
+        }
+    }
 }
