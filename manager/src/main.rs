@@ -6,6 +6,7 @@ use std::{
     io::{self, IsTerminal},
     process::ExitCode,
 };
+use swarm_logging::RepeatFilter;
 use swarm_manager::{
     api::WebFile,
     config::{Config, LogFormat},
@@ -40,10 +41,15 @@ fn main() -> ExitCode {
             return ExitCode::from(125);
         }
     };
-    let log = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
+    // A report of a failed write would panic while the disk is full.
+    let log = tracing_subscriber::fmt()
+        .log_internal_errors(false)
+        .with_max_level(LevelFilter::TRACE)
+        .with_writer(io::stderr)
+        .with_ansi(io::stderr().is_terminal());
     match config.log_format {
-        LogFormat::Text => log.finish().with(filter).init(),
-        LogFormat::Json => log.json().finish().with(filter).init(),
+        LogFormat::Text => log.finish().with(RepeatFilter::default()).with(filter).init(),
+        LogFormat::Json => log.json().finish().with(RepeatFilter::default()).with(filter).init(),
     }
     // Threads inherit the priority, so it is set before the runtime starts.
     if let Err(error) = raise_priority() {

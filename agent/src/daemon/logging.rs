@@ -1,6 +1,7 @@
 //! Sets up logging to standard error.
 
 use crate::config::{LogFormat, LogLevel};
+use swarm_logging::RepeatFilter;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt, util::SubscriberInitExt};
 
@@ -14,10 +15,11 @@ pub(super) fn init(level: LogLevel, format: LogFormat) {
         _ => format!("{},boringtun=off", level.as_str()),
     };
     let filter: Targets = filter.parse().expect("levels and crate names are constants");
-    let subscriber = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_writer(std::io::stderr);
+    // A report of a failed write would panic while the disk is full.
+    let subscriber = tracing_subscriber::fmt().log_internal_errors(false).with_max_level(LevelFilter::TRACE).with_writer(std::io::stderr);
     let set = match format {
-        LogFormat::Text => subscriber.with_ansi(false).finish().with(filter).try_init(),
-        LogFormat::Json => subscriber.json().flatten_event(true).finish().with(filter).try_init(),
+        LogFormat::Text => subscriber.with_ansi(false).finish().with(RepeatFilter::default()).with(filter).try_init(),
+        LogFormat::Json => subscriber.json().flatten_event(true).finish().with(RepeatFilter::default()).with(filter).try_init(),
     };
     if set.is_err() {
         tracing::debug!("logging is already initialized");

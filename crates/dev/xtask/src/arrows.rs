@@ -13,6 +13,7 @@ use crate::source::workspace_root;
 const ALLOWED: &[(&str, &[&str])] = &[
     ("swarm-aead", &[]),
     ("swarm-files", &[]),
+    ("swarm-logging", &[]),
     ("swarm-types", &[]),
     ("swarm-template", &[]),
     ("swarm-metrics", &[]),
@@ -66,6 +67,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-types",
             "swarm-engine-api",
             "swarm-files",
+            "swarm-logging",
             "swarm-pki",
             "swarm-protocol",
             "swarm-rpc",
@@ -81,6 +83,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "swarm-types",
             "swarm-engine-api",
             "swarm-files",
+            "swarm-logging",
             "swarm-state",
             "swarm-planner",
             "swarm-access",
