@@ -16,9 +16,9 @@ use crate::daemon::{bin_dir, spawn_daemon, tail};
 use crate::dockerd::Dockerd;
 use crate::guard::TESTBED_VARIABLE;
 use crate::http::{Request, Response};
+use crate::network::switch::{Switch, connect_from, netns_path};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
-use crate::switch::{Switch, connect_from, netns_path};
 use crate::tools::{DockerRelease, default_docker_client};
 use crate::{images, wait};
 

@@ -10,7 +10,6 @@
 
 mod agent;
 mod archive;
-mod capture;
 mod cluster;
 mod daemon;
 mod dockerd;
@@ -20,16 +19,16 @@ mod guard;
 mod host;
 mod http;
 mod images;
+mod network;
 mod output;
 mod process;
+mod sites;
 mod ssh;
-mod switch;
 mod testbed;
 mod tools;
 mod wait;
 
 pub use agent::{AgentOptions, AgentProcess, METRICS_PORT};
-pub use capture::{Capture, Frame};
 pub use cluster::{Cluster, Role};
 pub use daemon::bin_dir;
 pub use faults::FaultInjector;
@@ -37,8 +36,10 @@ pub use golden::GoldenSet;
 pub use host::{HTTP_TIMEOUT, Host};
 pub use http::{Request, Response};
 pub use images::{BUSYBOX, EXIT, HEALTH, SLEEP, WEB_1, WEB_2};
+pub use network::capture::{Capture, Frame};
 pub use output::{COMMAND_TIMEOUT, Output, run, run_with_input, run_with_timeout};
 pub use process::Process;
+pub use sites::DistantLink;
 pub use testbed::{PersistentTestbed, Testbed, sweep_leftovers};
 pub use tools::{DockerRelease, MissingPrerequisite, repository_root, target_dir, tool_dir};
 pub use wait::{back_off_slow_probes, until};

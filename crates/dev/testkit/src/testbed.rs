@@ -9,13 +9,13 @@ use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::capture::Capture;
 use crate::guard::{self, Guard, PERSISTENT_MARKER, TESTBED_VARIABLE};
 use crate::host::{HTTP_TIMEOUT, Host};
 use crate::http::{Request, Response};
 use crate::images;
+use crate::network::capture::Capture;
+use crate::network::switch::{Switch, connect_from, netns_path};
 use crate::output::run;
-use crate::switch::{Switch, connect_from, netns_path};
 
 /// The number of a testbed is the third byte of its addresses.
 const TESTBEDS_MAX: u8 = 250;

@@ -2,6 +2,7 @@
 //!
 //! In the machine's own namespace, a dockerd there would send bridged frames through its firewall.
 
+use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -86,7 +87,7 @@ impl Switch {
     }
 
     /// Creates a host's namespace and links it to the switch. The default route is `unreachable`, so connections out of the testbed fail at
-    /// once.
+    /// once. As in a cloud, the addresses of the default pool have a route to the switch.
     pub(crate) fn attach_host(&self, host: u8) -> Result<()> {
         let netns = self.host_netns(host);
         let switch = self.netns();
@@ -101,6 +102,7 @@ impl Switch {
         let address = format!("{}/24", self.address(host));
         ip(&["-n", &netns, "addr", "add", &address, "dev", "eth0"])?;
         ip(&["-n", &netns, "link", "set", "eth0", "up"])?;
+        ip(&["-n", &netns, "route", "add", "10.0.0.0/8", "via", &self.outside_address().to_string()])?;
         ip(&["-n", &netns, "route", "add", "unreachable", "default"])
     }
 
@@ -149,17 +151,17 @@ pub(crate) fn netns_path(name: &str) -> PathBuf {
 
 /// Connects from within a network namespace. The stream stays in it.
 pub(crate) fn connect_from(netns: &Path, address: SocketAddr, timeout: Duration) -> Result<TcpStream> {
+    enter(netns, || TcpStream::connect_timeout(&address, timeout)).with_context(|| format!("could not connect to {address}"))
+}
+
+/// Runs `work` in a network namespace. Entering one changes a thread permanently, so it gets its own thread.
+pub(crate) fn enter<T: Send>(netns: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> Result<T> {
     let file = std::fs::File::open(netns).with_context(|| format!("could not open {}", netns.display()))?;
-    // Entering a namespace changes a thread permanently, so this runs on its own thread.
-    let connected = thread::scope(|scope| {
-        scope
-            .spawn(|| {
-                setns(&file, CloneFlags::CLONE_NEWNET)?;
-                TcpStream::connect_timeout(&address, timeout)
-            })
-            .join()
-    });
-    connected.map_err(|_| anyhow!("the connecting thread panicked"))?.with_context(|| format!("could not connect to {address}"))
+    let work_inside = || {
+        setns(&file, CloneFlags::CLONE_NEWNET)?;
+        work()
+    };
+    Ok(thread::scope(|scope| scope.spawn(work_inside).join()).map_err(|_| anyhow!("the thread in the namespace panicked"))??)
 }
 
 /// Name of a host's port on the switch.

@@ -2,12 +2,12 @@
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::Path;
-use std::thread;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use nix::errno::Errno;
-use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
+
+use crate::network::switch::enter;
 
 /// The buffer holds the frames between two calls of [`Capture::frames`].
 const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
@@ -23,16 +23,12 @@ pub struct Frame(Vec<u8>);
 
 impl Capture {
     pub(crate) fn new(netns: &Path) -> Result<Self> {
-        let file = std::fs::File::open(netns).with_context(|| format!("could not open {}", netns.display()))?;
         let open = || {
-            setns(&file, CloneFlags::CLONE_NEWNET)?;
             let all = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC, SockProtocol::EthAll)?;
             setsockopt(&all, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)?;
-            Ok::<_, Errno>(all)
+            Ok(all)
         };
-        // Entering a namespace changes a thread permanently, so this runs on its own thread.
-        let opened = thread::scope(|scope| scope.spawn(open).join());
-        Ok(Self(opened.map_err(|_| anyhow!("the capturing thread panicked"))?.context("could not capture")?))
+        enter(netns, open).map(Self).context("could not capture")
     }
 
     /// Returns the frames captured since the previous call.
