@@ -41,6 +41,7 @@ fn list_scenarios() -> Vec<Scenario> {
         networks::overlay::scenarios,
         networks::changes::scenarios,
         networks::views::scenarios,
+        networks::sites::scenarios,
         operations::demo::scenarios,
         faults::host_failures::scenarios,
         services::updates::scenarios,

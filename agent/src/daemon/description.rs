@@ -7,7 +7,7 @@ use crate::{
     chain,
     executor::{Executor, ExecutorError},
     identity::{address::Interface, interfaces::interfaces},
-    network::is_driver_name,
+    network::host_network::{is_for_containers, is_routable, observe_host_subnets},
     watch_ext::send_if_changed,
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
@@ -67,7 +67,7 @@ impl DescriptionLoop {
                     if send_if_changed(&self.driver_fault, String::new()) {
                         tracing::info!("the engine reaches the network driver again");
                     }
-                    self.publish(description);
+                    self.publish(description).await;
                     REFRESH_INTERVAL
                 }
                 Err(error @ ExecutorError::DriverUnreachable(_)) => {
@@ -107,7 +107,7 @@ impl DescriptionLoop {
         }
     }
 
-    fn publish(&self, mut description: NodeDescription) {
+    async fn publish(&self, mut description: NodeDescription) {
         description.hostname.clone_from(&self.hostname);
         description.engine.labels.extend(self.labels.clone());
         description.resources.generic_resources.extend_from_slice(&self.generic_resources);
@@ -115,22 +115,17 @@ impl DescriptionLoop {
             tracing::warn!(%error, "could not list the host's addresses; reporting the previous ones");
             self.description.borrow().as_ref().map(|previous| previous.addresses.clone()).unwrap_or_default()
         });
+        description.subnets = observe_host_subnets().await.unwrap_or_else(|error| {
+            tracing::warn!(error, "could not list the host's routes; reporting the previous ones");
+            self.description.borrow().as_ref().map(|previous| previous.subnets.clone()).unwrap_or_default()
+        });
+        description.subnets.truncate(NodeDescription::SUBNETS_MAX);
         send_if_changed(&self.description, Some(description));
     }
 }
 
-/// Returns the addresses at which other machines may reach this host, IPv4 first. The devices of the engine and of agents come and go
-/// with containers, and each change would be a write.
+/// Returns the addresses at which other machines may reach this host, IPv4 first.
 fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
-    let is_for_containers = |name: &str| {
-        ["docker0", "docker_gwbridge"].contains(&name)
-            || name.strip_prefix("br-").is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
-            || name.get(..8).is_some_and(is_driver_name)
-    };
-    let is_routable = |address: &IpAddr| match address {
-        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
-        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
-    };
     let addresses = interfaces.iter().filter(|interface| !is_for_containers(&interface.name)).flat_map(|interface| &interface.addresses);
     BTreeSet::from_iter(addresses.copied().filter(is_routable)).into_iter().take(NodeDescription::ADDRESSES_MAX).collect()
 }

@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_dataplane::KernelFeatures;
+use swarm_dataplane::{KernelFeatures, Underlay};
 use swarm_pki::ClockFault;
 use swarm_template::human;
 use swarm_types::{Finding, NodeId, Severity};
@@ -185,14 +185,14 @@ pub(super) fn check_default_address() -> Finding {
     }
 }
 
-/// `mtu` is the MTU of the interface that has the data path address, if there is one.
-pub(super) fn check_data_path_address(address: IpAddr, mtu: Option<u32>) -> Vec<Finding> {
+pub(super) fn check_data_path_address(address: IpAddr, underlay: Option<Underlay>) -> Vec<Finding> {
     const ADVICE: &str = "Run `swarm reconnect --data-path-addr` with an address of this host that the other nodes reach";
-    let Some(mtu) = mtu else {
+    let Some(Underlay { address: local, mtu }) = underlay else {
         return vec![Finding::error("address", format!("no interface has the data path address {address}"), ADVICE)];
     };
-    let of_address = format!("the data path address is {address}");
-    let of_mtu = format!("the interface of {address} has an MTU of {mtu}");
+    let nat = if local == address { String::new() } else { format!(", which a NAT must map to {local}") };
+    let of_address = format!("the data path address is {address}{nat}");
+    let of_mtu = format!("the interface of {local} has an MTU of {mtu}");
     vec![
         if address.is_loopback() { Finding::warning("address", of_address, ADVICE) } else { Finding::ok("address", of_address) },
         if mtu < MTU_LOW {
@@ -223,8 +223,10 @@ mod tests {
 
     #[test]
     fn the_data_path_needs_a_local_address_with_a_sufficient_mtu() {
-        let check =
-            |address: [u8; 4], mtu| Vec::from_iter(check_data_path_address(address.into(), mtu).iter().map(|finding| finding.severity));
+        let check = |address: [u8; 4], mtu: Option<u32>| {
+            let underlay = mtu.map(|mtu| Underlay { address: address.into(), mtu });
+            Vec::from_iter(check_data_path_address(address.into(), underlay).iter().map(|finding| finding.severity))
+        };
         assert_eq!(check([192, 0, 2, 1], None), [Error]);
         assert_eq!(check([192, 0, 2, 1], Some(1280)), [Ok, Warning]);
         assert_eq!(check([127, 0, 0, 1], Some(65_536)), [Warning, Ok]);

@@ -8,11 +8,12 @@ use super::{
     paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_avoidance, check_transport, describe_failed, list_paths},
     prober::{Prober, SMALL_BYTES},
     published_ports::check_published_ports,
+    subnets::{self, check_subnets},
 };
 use crate::{
     blocking::run_blocking,
     chain,
-    network::{NetworkConfig, Networks},
+    network::{NetworkConfig, Networks, host_network::observe_underlay},
     session::NetworkInspector,
     watch_ext::send_if_changed,
 };
@@ -22,6 +23,7 @@ use std::{
     net::IpAddr,
     time::Duration,
 };
+use swarm_dataplane::Underlay;
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{Finding, NodeDiagnosis, NodeId, Severity};
 use tokio::{
@@ -108,12 +110,9 @@ impl MemberChecks {
 
     pub(super) async fn check_node(&self) -> Vec<Finding> {
         let data_path = async {
-            let (mut findings, peers) = self.check_data_path().await;
-            let view = self.networks.view();
-            if let Some(own) = view.nodes.get(&self.node_id) {
-                // The nodes form a ring, so each receives connections from one other.
-                let next = peers.range(own.vtep..).chain(&peers).next().copied();
-                findings.extend(check_published_ports(&view, own.vtep, next).await);
+            let (mut findings, entry_points) = self.check_data_path().await;
+            if let Some((own, peer)) = entry_points {
+                findings.extend(check_published_ports(&self.networks.view(), own, peer).await);
             }
             findings
         };
@@ -140,13 +139,14 @@ impl MemberChecks {
         .concat()
     }
 
-    /// Returns the errors of the host, and all problems of its paths.
+    /// Returns the errors of the host, and all problems of its paths and subnets.
     pub(super) async fn check_setup(&self) -> Vec<Finding> {
         let (host, managers, (data_path, _)) =
             tokio::join!(self.host.errors(), self.managers.check_ports(self.node_id), self.check_data_path());
         let clock = self.managers.check_session().into_iter().filter(|finding| finding.check == "clock").collect();
         let mut findings = [host, clock, managers, data_path].concat();
-        findings.retain(|finding| finding.severity >= if finding.check.ends_with("-path") { Severity::Warning } else { Severity::Error });
+        let is_about_network = |finding: &Finding| finding.check.ends_with("-path") || finding.check == subnets::CHECK;
+        findings.retain(|finding| finding.severity >= if is_about_network(finding) { Severity::Warning } else { Severity::Error });
         findings
     }
 
@@ -181,16 +181,17 @@ impl MemberChecks {
         }
     }
 
-    /// Also returns the addresses of the nodes that replied.
-    async fn check_data_path(&self) -> (Vec<Finding>, BTreeSet<IpAddr>) {
-        let (address, mtu) = match self.observe_address().await {
+    /// Also returns the local address of this node, and the address of one node that replied.
+    async fn check_data_path(&self) -> (Vec<Finding>, Option<(IpAddr, Option<IpAddr>)>) {
+        let (address, underlay) = match self.observe_address().await {
             Ok(observed) => observed,
-            Err(reason) => return (vec![Finding::warning("address", reason, "Run the check again")], BTreeSet::new()),
+            Err(reason) => return (vec![Finding::warning("address", reason, "Run the check again")], None),
         };
-        let mut findings = check_data_path_address(address, mtu);
-        let Some(mtu) = mtu else { return (findings, BTreeSet::new()) };
+        let mut findings = check_data_path_address(address, underlay);
+        let Some(underlay) = underlay else { return (findings, None) };
         let view = self.networks.view();
-        let packet_bytes = |transport: Transport| transport.packet_bytes_max(&view, mtu);
+        findings.extend(check_subnets(&view).await);
+        let packet_bytes = |transport: Transport| transport.packet_bytes_max(&view, underlay.mtu);
         let paths: Vec<_> = list_paths(self.node_id, &view).into_iter().map(|path| (path, packet_bytes(path.transport))).collect();
         let mut sizes = self.prober.probe(&paths, FIRST_ATTEMPTS).await;
         match self.confirm_failures(paths, &mut sizes).await {
@@ -201,16 +202,20 @@ impl MemberChecks {
                 "Run the check again when this node reaches a leader",
             )),
         }
-        (findings, sizes.keys().map(|path| path.remote.ip()).collect())
+        let peers = BTreeSet::from_iter(sizes.keys().map(|path| path.remote.ip()));
+        // The nodes form a ring, so each receives connections from one other.
+        (findings, Some((underlay.address, peers.range(address..).chain(&peers).next().copied())))
     }
 
-    /// Returns the data path address and the MTU of its interface.
-    async fn observe_address(&self) -> Result<(IpAddr, Option<u32>), String> {
+    /// Returns the data path address and its interface.
+    async fn observe_address(&self) -> Result<(IpAddr, Option<Underlay>), String> {
         let address_in = |config: &NetworkConfig| Some(config.member()?.view.nodes.get(&self.node_id)?.vtep);
         let mut config = self.config.clone();
         let assigned = async { config.wait_for(|config| address_in(config).is_some()).await.ok().and_then(|config| address_in(&config)) };
         let address = timeout(ADDRESS_TIMEOUT, assigned).await.ok().flatten().ok_or("the node has no data path address yet")?;
-        Ok((address, run_blocking(move || swarm_dataplane::observe_mtu(address)).await.map_err(|error| chain(&error))?))
+        let view = self.networks.view();
+        let once_local = self.networks.once_local_tx.borrow().clone();
+        Ok((address, run_blocking(move || observe_underlay(address, &view, &once_local)).await.map_err(|error| chain(&error))?))
     }
 
     fn path_problem(&self, transport: Transport) -> Option<String> {

@@ -15,6 +15,7 @@ mod monitor;
 mod paths;
 mod prober;
 mod published_ports;
+mod subnets;
 
 pub(crate) use managers::ManagerChecks;
 pub(crate) use member::MemberChecks;

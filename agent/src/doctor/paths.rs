@@ -99,7 +99,11 @@ pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Opti
     let ports: BTreeSet<_> = paths.iter().flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()]).collect();
     let ports = Vec::from_iter(ports).join(" and ");
     let message = format!("{} cannot reach {} on UDP {ports}", transport.networks(), name_nodes(&paths));
-    finding_of(&paths, message, format!("Open UDP {ports} between these hosts, in both directions"))
+    finding_of(
+        &paths,
+        message,
+        format!("Open UDP {ports} between these hosts, in both directions. Behind a NAT, run `swarm reconnect --data-path-addr PUBLIC_IP`"),
+    )
 }
 
 /// `incomplete` has the paths to connected nodes that did not carry a packet of `packet_bytes`.

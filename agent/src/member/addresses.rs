@@ -105,6 +105,7 @@ impl Member {
     async fn adopt_addresses(&mut self, record: NodeRecord) {
         let addresses = |record: &NodeRecord| [&record.listen_addr, &record.advertise_addr, &record.data_path_addr].map(String::clone);
         let old = std::mem::replace(&mut self.record, record);
+        self.publish_local_addresses();
         if addresses(&old) != addresses(&self.record) {
             tracing::info!(from = ?addresses(&old), to = ?addresses(&self.record), "the addresses of this node changed");
             self.publish_addresses();
@@ -114,6 +115,10 @@ impl Member {
             self.stop_session().await;
             self.start_session();
         }
+    }
+
+    pub(super) fn publish_local_addresses(&self) {
+        self.host.networks.once_local_tx.send_replace(self.record.address_origins.keys().copied().collect());
     }
 
     pub(super) fn publish_addresses(&self) {

@@ -522,6 +522,7 @@ impl Member {
     }
 
     fn start_session(&mut self) {
+        self.publish_local_addresses();
         let stop = CancellationToken::new();
         let run = SessionRunner {
             host: self.host.clone(),

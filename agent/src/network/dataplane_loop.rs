@@ -14,6 +14,7 @@ use super::{
     avoidance::{AvoidedPeer, AvoidedPeers, probe_targets},
     config::{MemberConfig, NetworkConfig},
     dns::DnsService,
+    host_network::observe_underlay,
     link_repair::{LinkSpec, restore_links},
     plan::{LocalTunnel, Plan, PlanError, data_path_identity, needs_tunnel, plan, port_handovers},
     routes::{ContainerRoutes, container_routes},
@@ -22,11 +23,11 @@ use super::{
 use crate::error_chain::chain;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
-use swarm_dataplane::{AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, transit_id};
+use swarm_dataplane::{AvoidedPaths, Comparison, Dataplane, KernelWatch, PeerMonitor, PeerStatus, Report, Underlay, transit_id};
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{Backoff, NetworkId, NodeId, PortHandover};
 use tokio::{
@@ -117,6 +118,8 @@ pub(super) struct DataplaneLoop {
     applied_generation: watch::Sender<Generation>,
     /// The input of the last pass, whatever its result. It changes after `applied_generation`.
     pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
+    /// The addresses of this node that an interface has or had. Each pass reads them.
+    pub(super) once_local_tx: watch::Sender<BTreeSet<IpAddr>>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
     /// The links that were created and not removed, oldest first. The driver's state also has those whose requests are still queued.
@@ -154,6 +157,7 @@ impl DataplaneLoop {
             status,
             applied_generation,
             reconciled_tx: watch::Sender::default(),
+            once_local_tx: watch::Sender::default(),
             dns,
             tunnel,
             links: Vec::new(),
@@ -332,8 +336,14 @@ impl DataplaneLoop {
         let tunnel = self.tunnel.clone();
         let watch = Arc::clone(&self.watch);
         let monitor = Arc::clone(&self.monitor);
+        let once_local = self.once_local_tx.borrow().clone();
         let result = self.blocking(move |dataplane| {
-            let result = pass(dataplane, scope, &dns, &tunnel, &member, &avoided, &mut lock(&monitor));
+            // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
+            for problem in dns.listen(&member.view) {
+                tracing::debug!(problem, "cannot serve DNS yet");
+            }
+            let plan = plan_pass(&member, &tunnel, &once_local, &avoided);
+            let result = plan.map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str).chain([false, true].map(transit_id))) {
                 tracing::debug!(error = %chain(&error), "could not watch for external changes");
@@ -511,24 +521,29 @@ enum PassError {
     Kernel(#[from] swarm_dataplane::Error),
 }
 
-fn pass(
+fn plan_pass(
+    member: &MemberConfig,
+    tunnel: &TunnelSettings,
+    once_local: &BTreeSet<IpAddr>,
+    avoided: &AvoidedPaths,
+) -> Result<Plan, PassError> {
+    let (_, address) = data_path_identity(member.node, &member.view)?;
+    let underlay = observe_underlay(address, &member.view, once_local)?.unwrap_or(Underlay { address, mtu: MTU_DEFAULT });
+    let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
+    let mut plan = plan(member.node, &member.view, underlay.mtu, tunnel)?;
+    plan.desired.vtep = underlay.address;
+    plan.desired.avoid(avoided);
+    Ok(plan)
+}
+
+fn apply_plan(
     dataplane: &mut Dataplane,
+    plan: Plan,
     scope: PassScope,
     dns: &DnsService,
-    tunnel: &TunnelSettings,
     member: &MemberConfig,
-    avoided: &AvoidedPaths,
     monitor: &mut PeerMonitor,
-) -> Result<PassOutcome, PassError> {
-    // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
-    for problem in dns.listen(&member.view) {
-        tracing::debug!(problem, "cannot serve DNS yet");
-    }
-    let (_, vtep) = data_path_identity(member.node, &member.view)?;
-    let underlay = dataplane.underlay_mtu(vtep)?;
-    let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
-    let mut plan = plan(member.node, &member.view, underlay.unwrap_or(MTU_DEFAULT), tunnel)?;
-    plan.desired.avoid(avoided);
+) -> PassOutcome {
     let mut report = match scope {
         PassScope::Incremental => dataplane.update(&plan.desired),
         PassScope::Full(links) => {
@@ -539,7 +554,7 @@ fn pass(
     };
     report.warnings.extend(dns.listen(&member.view));
     report.warnings.extend(monitor.set_targets(&plan.desired, probe_targets(&member.view)).err().map(|error| chain(&error)));
-    Ok(PassOutcome { plan, report })
+    PassOutcome { plan, report }
 }
 
 #[cfg(test)]

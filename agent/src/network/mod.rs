@@ -25,6 +25,7 @@ mod diagnosis;
 mod dns;
 mod driver;
 mod engine_network_gc;
+pub(crate) mod host_network;
 mod host_ports;
 mod isolation;
 mod link_repair;
@@ -101,6 +102,8 @@ pub struct Networks {
     config: Arc<watch::Sender<NetworkConfig>>,
     status: watch::Receiver<NetworkStatus>,
     pub(crate) peers_rx: watch::Receiver<PeerStatus>,
+    /// See [`host_network::observe_underlay`].
+    pub(crate) once_local_tx: watch::Sender<std::collections::BTreeSet<std::net::IpAddr>>,
     pub(crate) proxy: ProxyHandle,
     pub(crate) isolation: TaskIsolation,
     cleanup: watch::Receiver<CleanupState>,
@@ -230,6 +233,7 @@ impl Networks {
             config: Arc::new(config),
             status: status_rx,
             peers_rx: loops.dataplane_loop.peers_rx.clone(),
+            once_local_tx: loops.dataplane_loop.once_local_tx.clone(),
             proxy: loops.proxy_loop.handle(),
             isolation,
             cleanup: cleanup_rx,

@@ -15,6 +15,7 @@ use crate::{
     },
     member::{Member, RunningManager, manager_command},
     membership::{InitError, JoinError},
+    network::host_network::observe_host_subnets,
     paths::wipe,
     supervisor::{StartMode, StopMode},
 };
@@ -95,12 +96,13 @@ impl NodeLoop {
             data_path_addr: request.data_path_addr.clone(),
             ..NodeRecord::new(Phase::Initializing)
         };
+        let host_subnets = observe_host_subnets().await.map_err(InitError::State)?;
         wipe(paths).map_err(InitError::State)?;
         RecordFile::new(&paths.state_dir).save(&record).map_err(|error| InitError::State(chain(&error)))?;
         let deadline =
             Instant::now() + INIT_TIMEOUT + Duration::from_secs(backup.as_ref().map_or(0, Vec::len) as u64 / RESTORE_BYTES_PER_SECOND_MIN);
         let restore_from = backup.map(|backup| serve_backup(&paths.restore_socket, backup, deadline)).transpose()?;
-        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone(), restore_from };
+        let file = InitFile { node_id, request, hostname: self.host.config.hostname.clone(), host_subnets, restore_from };
         let text = serde_json::to_vec(&file).expect("a request is plain JSON");
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
         let command = manager_command(&self.host.config, &self.host.paths, &record, StartMode::Init(paths.init.clone()));

@@ -112,7 +112,12 @@ impl Dataplane {
         let link = links.get(&own.name);
         diff_device(kinds.entry(DEVICES).or_default(), &own, link);
         if let Some(link) = link {
-            diff_entries(kinds, (&links, &own.name), &desired_entries::in_host(desired, ingress, &self.uplinks, link.index), &actual);
+            diff_entries(
+                kinds,
+                (&links, &own.name),
+                &desired_entries::in_host(self.prefix, desired, ingress, &self.uplinks, link.index),
+                &actual,
+            );
         }
         Ok(())
     }

@@ -64,6 +64,8 @@ pub struct Dataplane {
     pub(crate) uplinks: BTreeSet<Family>,
     /// The host has no objects of the routing mesh.
     mesh_is_clear: bool,
+    /// The main table has none of the routes of 0.1.0.
+    is_main_table_restored: bool,
     tunnel: Option<Tunnel>,
     userspace_tunnel: UserspaceTunnel,
 }
@@ -84,6 +86,7 @@ impl Dataplane {
             isolation: Isolation::default(),
             uplinks: BTreeSet::new(),
             mesh_is_clear: false,
+            is_main_table_restored: false,
             tunnel: None,
             userspace_tunnel,
         }
@@ -110,11 +113,6 @@ impl Dataplane {
     /// Opens the namespace of a network. Fails if the network does not exist on this node.
     pub fn namespace(&self, network: &str) -> Result<Netns, Error> {
         Netns::find(&self.prefix.namespace(network))?.ok_or_else(|| Error::NoNetwork(network.into()))
-    }
-
-    /// Returns the MTU of the host device that has `address`, if there is one.
-    pub fn underlay_mtu(&self, address: IpAddr) -> Result<Option<u32>, Error> {
-        self.host.enter(|| Kernel::with_connection(async |kernel| kernel.mtu_of(address).await))
     }
 
     /// Runs a full pass: adds missing entries, replaces wrong ones and removes the rest. The next pass retries what failed.
@@ -354,6 +352,9 @@ impl Dataplane {
             transit::ensure_link(self.prefix, network, &namespace, report)?;
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
+        if is_ingress && created {
+            self.host.enter(|| network.families().try_for_each(|family| conntrack::mark_foreign(family, network)))?;
+        }
         // A new namespace or device needs its uplink configured again.
         if is_ingress && (scope == PassScope::Full || created || needs_device || !self.is_uplink_current(desired, id)) {
             self.ensure_uplink(network, &namespace, report);
@@ -457,17 +458,22 @@ impl Dataplane {
         let mut guarded = self.uplinks.clone();
         if mesh_device != MeshDeviceState::Up {
             // Load the rules that guard the device before it comes up. Until then, only local tasks are backends.
-            guarded = self.load_mesh(desired, &mesh.with_backends_in(&ingress.local), &ports, ingress, report);
+            guarded = self.load_mesh(desired, &mesh.filter_backends(|task| ingress.local.contains(task)), &ports, ingress, report);
         }
-        if mesh_device == MeshDeviceState::Missing || !guarded.contains(&Family::V4) {
-            return;
+        if mesh_device != MeshDeviceState::Missing && guarded.contains(&Family::V4) {
+            // Add the routes to new tasks before the load balancers use those tasks.
+            let brought_up = self.host.enter(|| mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report));
+            let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
+            report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
+            if is_up {
+                guarded = self.load_mesh(desired, mesh, &ports, ingress, report);
+            }
         }
-        // Add the routes to new tasks before the load balancers use those tasks.
-        let brought_up = self.host.enter(|| mesh::ensure_mesh_device(self.prefix, desired, ingress, &guarded, report));
-        let is_up = mesh_device == MeshDeviceState::Up || brought_up.is_ok();
-        report.errors.extend(brought_up.err().map(|error| chain("routing mesh to other nodes", &error)));
-        if is_up {
-            self.load_mesh(desired, mesh, &ports, ingress, report);
+        // The old routes carry the traffic until the rules mark it.
+        if !self.is_main_table_restored && guarded == self.uplinks {
+            let restored = self.host.enter(|| mesh::restore_main_table(self.prefix));
+            self.is_main_table_restored = restored.is_ok();
+            report.warnings.extend(restored.err().map(|error| chain("routing mesh", &error)));
         }
     }
 
@@ -502,12 +508,12 @@ impl Dataplane {
         let mut guarded = BTreeSet::new();
         let needs_conntrack_purge = self.needs_conntrack_purge(desired, &mesh.network);
         for (&family, open) in ports {
-            let mut table = mesh_table(self.prefix, desired.data_port, mesh, ingress, open, family);
-            if self.marked.contains(&family) {
-                table.require_filtered_mark();
-            }
             let before = self.tables.remove(&(MESH.to_owned(), family));
             let loaded = self.host.enter(|| {
+                let mut table = mesh_table(self.prefix, desired.data_port, &mesh::without_host_addresses(mesh)?, ingress, open, family);
+                if self.marked.contains(&family) {
+                    table.require_filtered_mark();
+                }
                 let loaded = load(vec![(table, before)], true, report)?;
                 report.purged += conntrack::purge_overridden(family, mesh, ingress)?;
                 if needs_conntrack_purge {

@@ -12,7 +12,7 @@ use crate::private_key::PrivateKey;
 pub struct DesiredState {
     /// This node's unique data path index, from 1 to 32767.
     pub node: u16,
-    /// The address at which this node receives VXLAN packets.
+    /// The local address at which this node receives VXLAN packets. Behind a NAT the other nodes send to another one.
     pub vtep: IpAddr,
     /// The UDP port of VXLAN.
     pub data_port: u16,
@@ -140,10 +140,10 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    pub(crate) fn with_backends_in(&self, tasks: &BTreeSet<IpAddr>) -> Self {
+    pub(crate) fn filter_backends(&self, is_kept: impl Fn(&IpAddr) -> bool) -> Self {
         let mut mesh = self.clone();
         for published in mesh.ports.values_mut() {
-            published.backends.retain(|task| tasks.contains(task));
+            published.backends.retain(&is_kept);
         }
         mesh
     }

@@ -1,7 +1,5 @@
 //! Tests the kernel features that cluster networks need by using them in a temporary namespace.
 
-use std::net::IpAddr;
-
 use nix::sched::{CloneFlags, unshare};
 use rtnetlink::LinkVxlan;
 
@@ -38,9 +36,4 @@ impl KernelFeatures {
             Ok(Self { nftables: nft::apply(SAMPLE_RULES), vxlan, conntrack: conntrack::check_support() })
         })
     }
-}
-
-/// Returns the MTU of the device that has `address` in the calling thread's namespace, if there is one. Blocks.
-pub fn observe_mtu(address: IpAddr) -> Result<Option<u32>, Error> {
-    Netns::current()?.enter(|| Kernel::with_connection(async |kernel| kernel.mtu_of(address).await))
 }

@@ -10,7 +10,8 @@
 //! Invariants:
 //! - Applying the same state twice changes nothing. External changes are repaired and reported.
 //! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh is the exception: it enables
-//!   `ip_forward`, adds rules to iptables (`firewall`), and adds routes to the ingress tasks to the main table.
+//!   `ip_forward`, adds rules to iptables (`firewall`), and adds a routing table with two policy rules.
+//! - No route of the host is replaced or shadowed (`mesh_routes`).
 
 mod compare;
 mod dataplane;
@@ -41,10 +42,11 @@ pub use desired::{
 };
 pub use devices::netns::Netns;
 pub use devices::reply_routes::ensure_reply_routes;
+pub use devices::underlay::{Underlay, observe_host_routes};
 pub use devices::veth::{ContainerInterface, TaskAddresses, rename_container_link};
 pub use devices::vxlan::MESH_VNI;
 pub use error::Error;
-pub use features::{KernelFeatures, observe_mtu};
+pub use features::KernelFeatures;
 pub use names::{Prefix, task_mac};
 pub use netfilter::docker_rules::{VniRule, observe_vni_rules};
 pub use netfilter::firewall::observe_blocked_bridges;

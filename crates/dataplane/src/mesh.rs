@@ -16,11 +16,11 @@ use std::path::Path;
 
 use netlink_packet_route::route::RouteType;
 
-use crate::desired::{DesiredState, Family, Network};
-use crate::devices::desired_entries;
+use crate::desired::{DesiredState, Family, Mesh, Network};
 use crate::devices::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
 use crate::devices::netns::Netns;
-use crate::devices::routes::{Devices, Key, MAIN, Value, ensure_entries, route};
+use crate::devices::routes::{Devices, Key, Value, ensure_entries, route};
+use crate::devices::{desired_entries, mesh_routes};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, Prefix, UPLINK, UPLINK_GROUP, uplink_bits};
 use crate::netfilter::{firewall, nft};
@@ -52,11 +52,19 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
         kernel.ensure_address(link.index, host_end, uplink_bits(Family::V4), report).await?;
         namespace.enter(|| ensure_far_end(network_end, report))?;
         kernel.ensure_up(&name, link, report).await?;
-        route_ingress(kernel, ingress, network_end, link.index, report).await
+        route_ingress(kernel, prefix, ingress, network_end, link.index, report).await
     })?;
-    // Lets DNATed connections to 127.0.0.1 leave through the uplink.
-    ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
+    ensure_device_settings(&name, report)?;
     ensure_forwarding(Family::V4, report)
+}
+
+fn ensure_device_settings(name: &str, report: &mut Report) -> Result<(), Error> {
+    const GLOBAL_FILTER: &str = "/proc/sys/net/ipv4/conf/all/rp_filter";
+    // Lets DNATed connections to 127.0.0.1 leave through the device.
+    ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
+    // The main table has no reverse path to a task, so nftables checks the sources. The higher of the two modes applies, and 2 is loose.
+    let global = fs::read_to_string(GLOBAL_FILTER).map_err(|source| Error::Setting { path: GLOBAL_FILTER.into(), source })?;
+    ensure_setting(&format!("ipv4/conf/{name}/rp_filter"), if global.trim() == "0" { "0" } else { "2" }, report)
 }
 
 pub(crate) fn ensure_forwarding(family: Family, report: &mut Report) -> Result<(), Error> {
@@ -77,7 +85,7 @@ pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &
         let index = kernel.links().await?.get(&name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(name.clone()))?;
         kernel.ensure_address(index, host_end, uplink_bits(Family::V6), report).await?;
         namespace.enter(|| ensure_far_end(network_end, report))?;
-        route_ingress(kernel, ingress, network_end, index, report).await?;
+        route_ingress(kernel, prefix, ingress, network_end, index, report).await?;
         add_loopback_route(kernel, index).await
     })?;
     ensure_ipv6_forwarding(report)
@@ -108,7 +116,7 @@ pub(crate) fn ensure_mesh_device(
     Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let Some(link) = links.get(&name) else { return Ok(()) };
-        ensure_setting(&format!("ipv4/conf/{name}/route_localnet"), "1", report)?;
+        ensure_device_settings(&name, report)?;
         // A device whose MTU is too small for IPv6 has no IPv6 sysctls.
         let ipv6 = format!("ipv6/conf/{name}");
         if Path::new("/proc/sys/net").join(&ipv6).exists() {
@@ -124,7 +132,7 @@ pub(crate) fn ensure_mesh_device(
                 add_loopback_route(kernel, link.index).await?;
             }
         }
-        let entries = desired_entries::in_host(desired, ingress, families, link.index);
+        let entries = desired_entries::in_host(prefix, desired, ingress, families, link.index);
         let families: Vec<_> = families.iter().copied().collect();
         ensure_entries(kernel, Devices::only(link.index), (&links, &name), &families, &entries, report).await
     })
@@ -150,9 +158,16 @@ fn ensure_ipv6_forwarding(report: &mut Report) -> Result<(), Error> {
 }
 
 /// Routes the ingress subnets in the address family of `hop`.
-async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: u32, report: &mut Report) -> Result<(), Error> {
+async fn route_ingress(
+    kernel: &Kernel,
+    prefix: Prefix,
+    ingress: &Network,
+    hop: IpAddr,
+    device: u32,
+    report: &mut Report,
+) -> Result<(), Error> {
     for subnet in ingress.subnets(Family::of(hop)) {
-        let to_subnet = route(Key::Route(MAIN, subnet.range.network(), subnet.range.prefix_len()), Value::Via(hop, device));
+        let to_subnet = route(Key::Route(prefix.mesh_table(), subnet.range.network(), subnet.range.prefix_len()), Value::Via(hop, device));
         // Only an exclusive addition shows whether the route was missing. The second call corrects a changed route.
         match kernel.handle.route().add(to_subnet.clone()).execute().await {
             Ok(()) => report.record_addition(format_args!("the route to {}", subnet.range)),
@@ -161,7 +176,7 @@ async fn route_ingress(kernel: &Kernel, ingress: &Network, hop: IpAddr, device: 
             }
         }
     }
-    Ok(())
+    mesh_routes::ensure_rules(kernel, prefix, ingress, Family::of(hop), report).await
 }
 
 fn ensure_far_end(address: IpAddr, report: &mut Report) -> Result<(), Error> {
@@ -174,16 +189,28 @@ fn ensure_far_end(address: IpAddr, report: &mut Report) -> Result<(), Error> {
     })
 }
 
+/// Drops the backends that have an address of this host, because the host itself would receive their connections.
+pub(crate) fn without_host_addresses(mesh: &Mesh) -> Result<Mesh, Error> {
+    let addresses = Kernel::with_connection(Kernel::addresses)?;
+    Ok(mesh.filter_backends(|task| !addresses.iter().any(|(_, address)| address.addr() == *task)))
+}
+
+pub(crate) fn restore_main_table(prefix: Prefix) -> Result<(), Error> {
+    Kernel::with_connection(async |kernel| mesh_routes::restore_main_table(kernel, prefix).await)
+}
+
 /// Removes the uplink, the mesh device and their rules. Every step runs regardless of the others, because a killed agent may have left any
 /// subset.
 pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
     let names = [prefix.uplink(), prefix.mesh_device()];
+    let mut results = vec![restore_main_table(prefix)];
     // Remove the devices first: they must never be up without their rules.
     let delete = |name| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await);
-    let mut results: Vec<_> = names.iter().map(|name| delete(name)).collect();
+    results.extend(names.iter().map(|name| delete(name)));
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];
     for family in families.into_iter().flatten() {
         results.push(nft::delete(family, &prefix.to_string()));
+        results.push(Kernel::with_connection(async |kernel| mesh_routes::remove_rules(kernel, prefix, family).await));
         results.push(firewall::remove_rules(prefix, family));
     }
     results.push(firewall::remove_from_zone(prefix));

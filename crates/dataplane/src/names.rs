@@ -20,6 +20,11 @@ pub(crate) const TRANSIT_GROUP: u32 = 3;
 /// Consecutive, so that one range matches both. The unusual value avoids the groups of other software on the host.
 pub(crate) const HOST_UPLINK_GROUP: u32 = 0x7377_6d01;
 pub(crate) const MESH_GROUP: u32 = HOST_UPLINK_GROUP + 1;
+/// The bit of the packet mark that selects [`Prefix::mesh_table`].
+pub(crate) const TO_TASK_MARK: u32 = 0x0800_0000;
+/// The bits of the connection mark for a client and a server that have an address of the ingress subnet and are no tasks.
+pub(crate) const FOREIGN_CLIENT_MARK: u32 = 0x2000_0000;
+pub(crate) const FOREIGN_SERVER_MARK: u32 = 0x4000_0000;
 /// The tunnel device. It is not `wg0`, because kernels before 6.15 reject a name that also exists in the host namespace.
 pub(crate) const TUNNEL: &str = "sealed0";
 /// MAC of every task's router, the same on all nodes so that a neighbour entry never goes stale.
@@ -53,6 +58,12 @@ impl Prefix {
 
     pub(crate) fn mesh_device(self) -> String {
         format!("{self}in")
+    }
+
+    /// The number of the host's routing table that leads to the ingress tasks.
+    #[must_use]
+    pub fn mesh_table(self) -> u32 {
+        0x7300_0000 | self.0
     }
 
     /// The name of the host's nftables table that confines containers. The table of the routing mesh is named after the prefix alone.

@@ -12,6 +12,9 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use swarm_types::NodeId;
 use tokio::net::UdpSocket;
 
+use crate::desired::Family;
+use crate::devices::routes::unspecified;
+
 /// A VXLAN header, and an Ethernet header with the type for local experiments.
 const FRAME_HEADERS: [u8; 22] = [8, 0, 0, 0, 0, 0, 0, 0, 2, 0xfc, 0, 0, 0, 1, 2, 0xfc, 0, 0, 0, 2, 0x88, 0xb5];
 const MAGIC: [u8; 4] = *b"swp1";
@@ -35,9 +38,13 @@ impl Probe {
     /// Never blocks. Each probe has its own socket, because packets for a dead neighbour would fill a shared send buffer. Like VXLAN, it
     /// uses a random source port, so a stateful firewall does not accept a reply because of its request.
     pub fn send(&self, from: IpAddr, to: SocketAddr) -> io::Result<()> {
-        let socket = std::net::UdpSocket::bind((from, 0))?;
-        socket.set_nonblocking(true)?;
-        socket.send_to(&self.encode(if to.is_ipv4() { 20 } else { 40 }), to).map(drop)
+        let send_from = |from: IpAddr| {
+            let socket = std::net::UdpSocket::bind((from, 0))?;
+            socket.set_nonblocking(true)?;
+            socket.send_to(&self.encode(if to.is_ipv4() { 20 } else { 40 }), to).map(drop)
+        };
+        // Behind a NAT the host does not have `from`.
+        send_from(from).or_else(|_| send_from(unspecified(Family::of(from))))
     }
 
     fn encode(&self, ip_header_bytes: usize) -> Vec<u8> {

@@ -32,6 +32,7 @@ const NFTABLES_GROUP: u32 = 7;
 /// The `RTM_NEW*` and `RTM_DEL*` message types.
 const LINKS: [u16; 2] = [16, 17];
 const NEIGHBOURS: [u16; 2] = [28, 29];
+const RULES: [u16; 2] = [32, 33];
 /// `NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_NEWGEN`, which ends every transaction.
 const GENERATION: u16 = 0x0a0f;
 /// `AF_BRIDGE`, the family of FDB entries.
@@ -231,6 +232,8 @@ impl EventFilter {
         let contains = |part: &[u8]| body.windows(part.len()).any(|window| window == part);
         match self {
             _ if kind == GENERATION => false,
+            // The policy rule of another program may precede that of the routing mesh.
+            Self::Host(_) if RULES.contains(&kind) => true,
             Self::Host(patterns) => patterns.iter().any(|pattern| contains(pattern)),
             // Ignore the links of containers and their dynamic neighbours.
             Self::Network if LINKS.contains(&kind) => [VXLAN, UPLINK].iter().any(|name| contains(&terminated(name))),

@@ -13,13 +13,7 @@ const LOCAL_DEVICE_PREFIXES: [&str; 7] = ["docker", "br-", "virbr", "lxcbr", "lx
 /// private address if all hosts have one and a public one otherwise, and a subnet that all hosts share. A remaining tie is an error.
 pub fn choose_address(facts: &HostFacts, selector: Option<&str>, new_hosts: &[&HostFacts], managers: &[IpAddr]) -> Result<IpAddr, String> {
     if let Some(address) = selector.and_then(|text| text.parse::<IpAddr>().ok()) {
-        // A host without the program `ip` reports no addresses.
-        let is_local = facts.addresses.is_empty() || facts.addresses.iter().any(|(_, net)| net.addr() == address);
-        if !is_local && facts.membership().is_none() {
-            return Err(format!(
-                "no interface has the address {address}; overlay networks cannot cross a NAT, so use a private network or a VPN"
-            ));
-        }
+        // It may belong to a 1:1 NAT. The check of the ports shows whether it leads to the host.
         return Ok(address);
     }
     let mut choices: Vec<IpNet> = match selector {
@@ -95,7 +89,7 @@ mod tests {
         assert_eq!(choose(addresses, Some("eth1"), &[]), "10.2.0.1");
         assert_eq!(choose(addresses, Some("10.1.0.0/24"), &[]), "10.1.0.1");
         assert_eq!(choose(addresses, Some("10.2.0.1"), &[]), "10.2.0.1");
-        assert!(choose(addresses, Some("192.0.2.7"), &[]).starts_with("no interface has"));
+        assert_eq!(choose(addresses, Some("192.0.2.7"), &[]), "192.0.2.7");
         assert!(choose(addresses, Some("wg0"), &[]).starts_with("none of its addresses"));
     }
 }

@@ -22,6 +22,9 @@ pub struct InitFile {
     pub request: InitRequest,
     #[serde(default)]
     pub hostname: String,
+    /// The subnets that the host routes. The ingress network avoids them.
+    #[serde(default)]
+    pub host_subnets: Vec<ipnet::IpNet>,
     /// A Unix socket that delivers a backup stream. The manager restores it instead of creating an empty cluster.
     #[serde(default)]
     pub restore_from: Option<PathBuf>,

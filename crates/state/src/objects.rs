@@ -188,6 +188,9 @@ pub struct Node {
     /// The addresses that the agent reports for its host. The tasks of restricted stacks do not reach them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_addresses: Vec<std::net::IpAddr>,
+    /// The subnets that the host routes. New networks avoid them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_subnets: Vec<ipnet::IpNet>,
     /// The devices that the agent has found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<swarm_types::NodeDevice>,

@@ -93,6 +93,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         data_path_index: 0,
         data_path_addr: None,
         host_addresses: Vec::new(),
+        host_subnets: Vec::new(),
         devices: Vec::new(),
         tunnel: None,
     }

@@ -56,6 +56,7 @@ pub(super) async fn create_cluster(
 pub(super) fn first_node(config: &Config, init: &InitFile, raft_id: u64) -> Node {
     let mut node = ca::first_node(init.node_id, raft_id, &config.advertise_addr, init.request.availability, crate::now());
     node.api.description.hostname.clone_from(&init.hostname);
+    node.host_subnets.clone_from(&init.host_subnets);
     node.api.status.addr = advertised_socket(config, init).map(|addr| addr.ip().to_string()).unwrap_or_default();
     node
 }

@@ -5,4 +5,5 @@ pub(crate) mod encrypted;
 pub(crate) mod ipv6;
 pub(crate) mod macvlan;
 pub(crate) mod overlay;
+pub(crate) mod sites;
 pub(crate) mod views;

@@ -97,6 +97,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
         },
         tls_info: TlsInfo::default(),
         addresses: Vec::new(),
+        subnets: Vec::new(),
         devices: Vec::new(),
     }
 }

@@ -11,7 +11,7 @@ use crate::devices::kernel::Link;
 use crate::devices::routes::{Entries, Key, MAIN, Value, task_links, unspecified};
 use crate::devices::vxlan::MESH_VNI;
 use crate::names::{
-    TRANSIT_LINK, TRANSIT_RANGE, UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, target_link, transit_address,
+    Prefix, TRANSIT_LINK, TRANSIT_RANGE, UPLINK, VXLAN, mesh_hop, mesh_mac, node_address, node_hop, node_mac, target_link, transit_address,
     tunnel_address,
 };
 
@@ -46,7 +46,7 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
     let Some(vxlan) = links.get(VXLAN).map(|link| link.index) else { return entries };
     let families: BTreeSet<_> = network.families().collect();
     entries.extend(to_nodes(desired, network, &families, None));
-    entries.extend(to_tasks(desired, network, &families, vxlan));
+    entries.extend(to_tasks(desired, network, &families, MAIN, vxlan));
     for family in uplinks.iter().map(|host| Family::of(*host)) {
         for (node, peer) in &desired.nodes {
             let hop = mesh_hop(*node, family);
@@ -63,9 +63,9 @@ pub(crate) fn in_network(desired: &DesiredState, network: &Network, links: &BTre
 }
 
 /// Returns the entries of the host's mesh device, which reach the ingress tasks on other nodes.
-pub(crate) fn in_host(desired: &DesiredState, ingress: &Network, families: &BTreeSet<Family>, mesh_device: u32) -> Entries {
+pub(crate) fn in_host(prefix: Prefix, desired: &DesiredState, ingress: &Network, families: &BTreeSet<Family>, mesh_device: u32) -> Entries {
     let mut entries = to_nodes(desired, ingress, families, Some(ingress.vni));
-    entries.extend(to_tasks(desired, ingress, families, mesh_device));
+    entries.extend(to_tasks(desired, ingress, families, prefix.mesh_table(), mesh_device));
     entries
 }
 
@@ -94,11 +94,11 @@ fn to_nodes(desired: &DesiredState, network: &Network, families: &BTreeSet<Famil
 }
 
 /// Returns the routes to the tasks on other nodes.
-fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, device: u32) -> Entries {
+fn to_tasks(desired: &DesiredState, network: &Network, families: &BTreeSet<Family>, table: u32, device: u32) -> Entries {
     let known = network.remote.iter().filter(|(task, node)| families.contains(&Family::of(**task)) && desired.nodes.contains_key(node));
     let route = |(task, node): (&IpAddr, &u16)| {
         let family = Family::of(*task);
-        (Key::Route(MAIN, *task, family.bits()), Value::Via(node_hop(*node, family), device))
+        (Key::Route(table, *task, family.bits()), Value::Via(node_hop(*node, family), device))
     };
     known.map(route).collect()
 }

@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use futures_util::TryStreamExt as _;
+use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
+use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
@@ -68,6 +70,14 @@ impl Kernel {
             links.extend(read_link(&message));
         }
         Ok(links)
+    }
+
+    /// Returns each address with the index of its device.
+    pub(crate) async fn addresses(&self) -> Result<Vec<(u32, IpNet)>, Error> {
+        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(Error::netlink("list addresses"))?;
+        let read =
+            |message: &AddressMessage| Some((message.header.index, IpNet::new(local_address(message)?, message.header.prefix_len).ok()?));
+        Ok(messages.iter().filter_map(read).collect())
     }
 
     /// The index of the device that has an address.
@@ -194,6 +204,15 @@ pub(crate) fn ensure_settings(settings: &[(&str, &str)], report: &mut Report) ->
 
 pub(crate) fn has_ipv6() -> bool {
     Path::new("/proc/sys/net/ipv6").exists()
+}
+
+pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+    // IPv6 reports `IFA_LOCAL` only if the address has a peer.
+    message.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Local(address) => Some(*address),
+        AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
+        _ => None,
+    })
 }
 
 fn read_link(message: &LinkMessage) -> Option<(String, Link)> {

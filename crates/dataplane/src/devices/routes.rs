@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures_util::TryStreamExt as _;
+use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use nix::libc;
@@ -14,7 +15,7 @@ use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
 use crate::desired::Family;
 use crate::devices::entry_text::{DeviceContext, describe_entry};
 use crate::devices::fwmark_rules::MarkRule;
-use crate::devices::kernel::{Kernel, Link, ignore};
+use crate::devices::kernel::{Kernel, Link, ignore, local_address};
 use crate::error::Error;
 use crate::names::{UPLINK, VXLAN, task_of};
 use crate::report::Report;
@@ -98,14 +99,14 @@ impl Devices {
         Self { vxlan: index(VXLAN).unwrap_or_default(), own: Some((index("lo").unwrap_or_default(), index(UPLINK))) }
     }
 
-    /// Manages one VXLAN device in a shared namespace.
+    /// Manages one VXLAN device in a shared namespace, without the main table.
     pub(crate) fn only(vxlan: u32) -> Self {
         Self { vxlan, own: None }
     }
 
     fn manages_route(&self, key: &Key, value: &Value) -> bool {
         self.own.is_some()
-            || matches!((key, value), (Key::Route(MAIN, ..), Value::Link(device) | Value::Via(_, device)) if *device == self.vxlan)
+            || matches!((key, value), (Key::Route(table, ..), Value::Via(_, device)) if *device == self.vxlan && *table != MAIN)
     }
 }
 
@@ -135,13 +136,8 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
                 entries.extend(MarkRule::read(*family, &message).map(|rule| (Key::Rule(rule), Value::Present)));
             }
         }
-        let everything = match family {
-            Family::V4 => RouteMessageBuilder::<Ipv4Addr>::new().table_id(0).build(),
-            Family::V6 => RouteMessageBuilder::<Ipv6Addr>::new().table_id(0).build(),
-        };
-        let mut routes = kernel.handle.route().get(everything).execute();
-        while let Some(message) = routes.try_next().await.map_err(Error::netlink("list routes"))? {
-            entries.extend(read_route(*family, &message).filter(|(key, value)| devices.manages_route(key, value)));
+        for message in list_routes(kernel, *family).await?.iter().filter(|message| message.header.protocol != RouteProtocol::Kernel) {
+            entries.extend(read_route(*family, message).filter(|(key, value)| devices.manages_route(key, value)));
         }
     }
     for family in neighbour_families {
@@ -155,15 +151,42 @@ pub(crate) async fn observe_entries(kernel: &Kernel, devices: Devices, families:
     Ok(entries)
 }
 
+/// Lists the routes of all tables.
+async fn list_routes(kernel: &Kernel, family: Family) -> Result<Vec<RouteMessage>, Error> {
+    let everything = match family {
+        Family::V4 => RouteMessageBuilder::<Ipv4Addr>::new().table_id(0).build(),
+        Family::V6 => RouteMessageBuilder::<Ipv6Addr>::new().table_id(0).build(),
+    };
+    kernel.handle.route().get(everything).execute().try_collect().await.map_err(Error::netlink("list routes"))
+}
+
+pub(crate) struct MainRoute {
+    pub(crate) destination: IpNet,
+    pub(crate) value: Value,
+}
+
+impl MainRoute {
+    pub(crate) fn message(&self) -> RouteMessage {
+        route(Key::Route(MAIN, self.destination.network(), self.destination.prefix_len()), self.value)
+    }
+}
+
+pub(crate) async fn observe_main_routes(kernel: &Kernel) -> Result<Vec<MainRoute>, Error> {
+    let mut routes = Vec::new();
+    for family in [Family::V4, Family::V6] {
+        for message in list_routes(kernel, family).await? {
+            if let Some((Key::Route(MAIN, address, bits), value)) = read_route(family, &message) {
+                routes.extend(IpNet::new(address, bits).map(|destination| MainRoute { destination, value }));
+            }
+        }
+    }
+    Ok(routes)
+}
+
 /// Parses an address of the loopback device or of a task link. Ignores the uplink's addresses.
 fn read_address(message: &AddressMessage, loopback: u32, uplink: Option<u32>) -> Option<Key> {
     let index = message.header.index;
-    // IPv6 reports `IFA_LOCAL` only if the address has a peer.
-    let address = message.attributes.iter().find_map(|attribute| match attribute {
-        AddressAttribute::Local(address) => Some(*address),
-        AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
-        _ => None,
-    })?;
+    let address = local_address(message)?;
     if index == loopback {
         return (!address.is_loopback()).then_some(Key::Address(address));
     }
@@ -199,7 +222,7 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
 
 fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
     let is_of_family = message.header.address_family == if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    if message.header.protocol == RouteProtocol::Kernel || !is_of_family {
+    if !is_of_family {
         return None;
     }
     let read = |address: &RouteAddress| match address {
@@ -221,7 +244,7 @@ fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
         }
     }
     let value = match (message.header.kind, gateway) {
-        (RouteType::Unreachable, _) => Value::Unreachable,
+        (RouteType::Unreachable | RouteType::BlackHole | RouteType::Prohibit, _) => Value::Unreachable,
         (_, Some(gateway)) => Value::Via(gateway, device),
         (_, None) => Value::Link(device),
     };

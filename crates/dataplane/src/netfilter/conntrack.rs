@@ -1,4 +1,4 @@
-//! Counts connections and deletes stale conntrack entries over ctnetlink, in the calling thread's namespace.
+//! Counts, marks and deletes conntrack entries over ctnetlink, in the calling thread's namespace.
 //!
 //! A NATed flow keeps its backend for as long as the kernel tracks it. For a UDP client that reuses its source port this is forever, even
 //! after the backend is removed. An unanswered SYN is tracked for two minutes, and captures the next connection from its source port.
@@ -12,12 +12,15 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
 use crate::desired::{Family, Mesh, Network, Protocol, StaleFlows};
 use crate::error::Error;
+use crate::names::{FOREIGN_CLIENT_MARK, FOREIGN_SERVER_MARK};
 use crate::netlink::{attributes, messages};
 
 /// `NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET` and the same for `IPCTNL_MSG_CT_DELETE`
 /// (linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h).
 const GET: u16 = 0x0101;
 const DELETE: u16 = 0x0102;
+/// Without `NLM_F_CREATE`, `IPCTNL_MSG_CT_NEW` changes an entry.
+const UPDATE: u16 = 0x0100;
 const REQUEST_DUMP: u16 = 0x0301;
 const REQUEST_ACK: u16 = 0x0005;
 const NLMSG_ERROR: u16 = 2;
@@ -27,6 +30,7 @@ const HEADERS: usize = 20;
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
+const CTA_MARK: u16 = 8;
 const IPS_SEEN_REPLY: u8 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
@@ -54,6 +58,7 @@ struct Flow {
     /// Whether the flow is a TCP connection that the server has accepted and neither side has closed.
     is_open_tcp: bool,
     has_reply: bool,
+    mark: u32,
 }
 
 /// Fails if the kernel lacks ctnetlink.
@@ -73,7 +78,23 @@ pub(crate) fn purge(family: Family, network: &Network) -> Result<usize, Error> {
         Some(StaleFlows::Unconnected) => !flow.has_reply || flow.udp_port.is_some(),
         None => false,
     };
-    delete_matching(family, |flow| flow.destination != flow.reply_source && is_stale(flow))
+    delete_matching(family, |flow| flow.destination != flow.reply_source && flow.mark & FOREIGN_SERVER_MARK == 0 && is_stale(flow))
+}
+
+/// Marks the host's flows with machines in the subnets of a new ingress network, which has no flows of its own yet; see `mesh_marks`.
+pub(crate) fn mark_foreign(family: Family, ingress: &Network) -> Result<(), Error> {
+    let (socket, flows) = list_flows(family)?;
+    for flow in flows {
+        let client = ingress.subnet_of(flow.source).map_or(0, |_| FOREIGN_CLIENT_MARK);
+        let server =
+            ingress.subnet_of(flow.reply_source).filter(|_| flow.destination != flow.reply_source).map_or(0, |_| FOREIGN_SERVER_MARK);
+        let mark = flow.mark | client | server;
+        if mark != flow.mark {
+            let attributes = [&flow.tuple[..], &8_u16.to_ne_bytes(), &CTA_MARK.to_ne_bytes(), &mark.to_be_bytes()].concat();
+            change_flow(&socket, family, UPDATE, &attributes).map_err(|source| Error::Conntrack { action: "mark", source })?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the untranslated UDP flows whose destination now has a backend, and returns their number.
@@ -116,7 +137,8 @@ fn delete_matching(family: Family, is_stale: impl Fn(&Flow) -> bool) -> Result<u
     let (socket, flows) = list_flows(family)?;
     let mut purged = 0;
     for flow in flows.iter().filter(|flow| is_stale(flow)) {
-        purged += usize::from(delete(&socket, family, &flow.tuple).map_err(|source| Error::Conntrack { action: "delete", source })?);
+        purged +=
+            usize::from(change_flow(&socket, family, DELETE, &flow.tuple).map_err(|source| Error::Conntrack { action: "delete", source })?);
     }
     Ok(purged)
 }
@@ -137,8 +159,8 @@ fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
 }
 
 /// Returns whether the flow still existed.
-fn delete(socket: &Socket, family: Family, tuple: &[u8]) -> io::Result<bool> {
-    send(socket, family, DELETE, REQUEST_ACK, tuple)?;
+fn change_flow(socket: &Socket, family: Family, request: u16, attributes: &[u8]) -> io::Result<bool> {
+    send(socket, family, request, REQUEST_ACK, attributes)?;
     let (packet, _) = socket.recv_from_full()?;
     for (kind, body) in messages(&packet) {
         if kind == NLMSG_ERROR {
@@ -202,7 +224,8 @@ fn read_flow(family: Family, bytes: &[u8]) -> Option<Flow> {
         .try_fold(bytes, |outer, kind| find(outer, kind).map(|(_, _, value)| value));
     let is_open_tcp = matches!(tcp_state, Some([TCP_CONNTRACK_SYN_RECV | TCP_CONNTRACK_ESTABLISHED]));
     let has_reply = find(bytes, CTA_STATUS)?.2.last()? & IPS_SEEN_REPLY != 0;
-    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp, has_reply })
+    let mark = find(bytes, CTA_MARK).and_then(|(_, _, mark)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+    Some(Flow { tuple: whole.to_vec(), source, destination, udp_port, reply_source, is_open_tcp, has_reply, mark })
 }
 
 #[cfg(test)]

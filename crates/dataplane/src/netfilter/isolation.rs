@@ -17,6 +17,7 @@ use crate::desired::{DesiredState, Family};
 use crate::devices::kernel::{Kernel, has_ipv6};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
+use crate::netfilter::data_path_filter::DataPathFilter;
 use crate::netfilter::load_balancer::{Table, block};
 use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::netfilter::{nft, peer_usage};
@@ -38,6 +39,7 @@ struct Settings {
     vtep: IpAddr,
     data_port: u16,
     families: BTreeSet<Family>,
+    filter: DataPathFilter,
 }
 
 impl Settings {
@@ -45,7 +47,7 @@ impl Settings {
         let ingress = desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network));
         let families = ingress.into_iter().flat_map(|ingress| ingress.families()).chain([Family::of(desired.vtep)]);
         let families = families.filter(|family| *family == Family::V4 || has_ipv6()).collect();
-        Self { vtep: desired.vtep, data_port: desired.data_port, families }
+        Self { vtep: desired.vtep, data_port: desired.data_port, families, filter: DataPathFilter::of(desired) }
     }
 }
 
@@ -61,7 +63,7 @@ impl Isolation {
         let bridges = Bridges::observe(Some(settings.vtep))?;
         let with_previous = |family: &Family| {
             let position = previous.iter().position(|loaded| loaded.table.family == *family);
-            (table(prefix, *family, settings.data_port, &bridges), position.map(|position| previous.swap_remove(position)))
+            (table(prefix, *family, &settings, &bridges), position.map(|position| previous.swap_remove(position)))
         };
         let tables: Vec<_> = settings.families.iter().map(with_previous).collect();
         let is_unchanged = tables.iter().all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
@@ -93,6 +95,8 @@ pub(super) struct Bridges {
     external: Vec<String>,
     /// Bridges of containers that match no pattern.
     renamed: Vec<String>,
+    /// The device with the data path address.
+    underlay: Option<String>,
 }
 
 impl Bridges {
@@ -112,6 +116,9 @@ impl Bridges {
         // Other characters would need escaping in a rule.
         let is_plain = |device: &&HostDevice| device.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         for HostDevice { name, has_only_containers, has_vtep } in devices.iter().filter(is_plain) {
+            if *has_vtep {
+                bridges.underlay = Some(name.clone());
+            }
             let has_engine_name = name.starts_with("br-") || ENGINE_BRIDGES.contains(&name.as_str());
             match (has_engine_name, *has_only_containers && !has_vtep) {
                 (true, false) => bridges.external.push(name.clone()),
@@ -139,13 +146,15 @@ async fn observe_devices(kernel: &Kernel, vtep: Option<IpAddr>) -> Result<Vec<Ho
     Ok(links.iter().filter_map(describe).collect())
 }
 
-fn table(prefix: Prefix, family: Family, data_port: u16, bridges: &Bridges) -> Table {
+fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges) -> Table {
+    let data_port = settings.data_port;
     let rules = |side: &str, names: &[String], verdict: &str| -> Vec<String> {
         names.iter().map(|name| format!("{side} \"{name}\" {verdict}")).collect()
     };
     let engine = ENGINE_BRIDGES.map(str::to_owned);
     let containers = [&engine[..], &bridges.renamed].concat();
     let mut base = peer_usage::declarations(family, data_port);
+    settings.filter.add_chains(&mut base, family, data_port, bridges.underlay.as_deref());
     let senders = [vec![format!("iifgroup {HOST_UPLINK_GROUP}-{MESH_GROUP} drop")], bridges.drop_rules("iifname")];
     block(&mut base, "chain senders", &senders.concat());
     // The containers of one bridge may have their own VXLAN. With br_netfilter those packets pass the forward hook.
@@ -159,6 +168,9 @@ fn table(prefix: Prefix, family: Family, data_port: u16, bridges: &Bridges) -> T
     // Engines before 28 leave this to the policy of `FORWARD`.
     let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" ct state new ct status & dnat == 0 drop".to_owned();
     block(&mut base, "chain routed", &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks]);
+    // The engine gives this bridge an MTU of 1500. A cloud with a lower one may send no ICMP error about a larger packet.
+    let clamp = |side: &str| format!("tcp flags & syn == syn {side} \"docker_gwbridge\" tcp option maxseg size set rt mtu");
+    block(&mut base, "chain clamped", &[hook("forward"), clamp("iifname"), clamp("oifname")]);
     Table::of_chains(family, prefix.isolation_table(), base)
 }
 
@@ -179,7 +191,8 @@ mod tests {
             ("a\"b", true, false),
         ];
         let devices = devices.map(|(name, has_only_containers, has_vtep)| HostDevice { name: name.into(), has_only_containers, has_vtep });
-        let expected = Bridges { external: vec!["br-lan".into(), "br-nested".into()], renamed: vec!["shop0".into()] };
+        let expected =
+            Bridges { external: vec!["br-lan".into(), "br-nested".into()], renamed: vec!["shop0".into()], underlay: Some("br0".into()) };
         assert_eq!(Bridges::classify(&devices), expected);
     }
 }

@@ -7,9 +7,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::desired::{DesiredState, Family, Mesh, Network, Protocol, PublishedPort, TransitRole, TransitTarget};
 use crate::devices::fwmark_rules::NODE_MARKS;
 use crate::names::{
-    HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE, UPLINK_GROUP, VXLAN_GROUP, mesh_mac, node_address, uplinks,
+    FOREIGN_CLIENT_MARK, HOST_UPLINK_GROUP, MESH_GROUP, Prefix, TRANSIT_GROUP, TRANSIT_RANGE, UPLINK_GROUP, VXLAN_GROUP, mesh_mac,
+    node_address, uplinks,
 };
 use crate::netfilter::firewall::FILTERED_MARK;
+use crate::netfilter::mesh_marks;
 use crate::netfilter::nf_tables::{LoadBalancer, Transaction};
 use crate::netlink::octets;
 use crate::port_reservation::OpenPorts;
@@ -302,13 +304,17 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
         _ => "masquerade".to_owned(),
     });
     let mut base = String::new();
-    block(&mut base, "chain pre", &["type nat hook prerouting priority dstnat - 5; policy accept;".into(), lookup.into()]);
+    block(
+        &mut base,
+        "chain pre",
+        &["type nat hook prerouting priority dstnat - 5; policy accept;".into(), mesh_marks::first_packet_rule(), lookup.into()],
+    );
     // Before Docker's own rules at -100.
     let mut out = vec!["type nat hook output priority -105; policy accept;".to_owned()];
     // Only the host sends to loopback addresses. Such ports are rare, so they get single rules instead of a set lookup.
     let exempt = |(protocol, port): &(Protocol, u16)| format!("{family} daddr {loopback} {protocol} dport {port} return");
     out.extend(open.not_on_loopback.iter().map(exempt));
-    out.push(lookup.into());
+    out.extend([mesh_marks::first_packet_rule(), lookup.into()]);
     // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see findings/nft-chain-named-out.sh.
     block(&mut base, "chain output", &out);
     refuse_untranslated(&mut base, open.not_on_loopback.iter().map(exempt));
@@ -320,14 +326,20 @@ pub(crate) fn mesh_table(prefix: Prefix, data_port: u16, mesh: &Mesh, ingress: &
     post.extend(snat_address.map(|snat_address| format!("oifgroup {to_tasks} ct status dnat {snat_address}")));
     // Masquerade the host's connections to a VIP, so that the replies return to the namespace that translated them.
     post.push(format!("oifgroup {to_tasks} ct status & dnat == 0 masquerade"));
-    post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} masquerade"));
+    post.push(format!("oifgroup != {to_tasks} {family} saddr {subnet} ct mark & {FOREIGN_CLIENT_MARK:#x} == 0 masquerade"));
     block(&mut base, "chain post", &post);
+    mesh_marks::add_chains(&mut base, family, &subnet);
     // Do not track VXLAN packets. Their payload is already tracked, and each flow would add two one-way entries.
     let raw_hook = |hook: &str| format!("type filter hook {hook} priority raw; policy accept;");
     let drop_foreign = format!("iifgroup {MESH_GROUP} {family} saddr != {subnet} drop");
     // Forwarded VXLAN packets, such as those of virtual machines, stay tracked because they may need NAT.
     let notrack_vxlan = format!("iifgroup != {MESH_GROUP} udp dport {data_port} fib daddr type local notrack");
-    block(&mut base, "chain carried_in", &[raw_hook("prerouting"), drop_foreign, notrack_vxlan]);
+    let mut carried_in = vec![raw_hook("prerouting"), drop_foreign, notrack_vxlan];
+    // This rule takes the place of `rp_filter`, which IPv6 lacks.
+    let far_end = prefix.uplink_addresses(family).1;
+    carried_in
+        .extend((family == Family::V4).then(|| format!("iifgroup {HOST_UPLINK_GROUP} ip saddr != {subnet} ip saddr != {far_end} drop")));
+    block(&mut base, "chain carried_in", &carried_in);
     block(&mut base, "chain carried_out", &[raw_hook("output"), format!("udp dport {data_port} notrack")]);
     // The mesh device receives only replies from tasks. Any other packet is forged.
     let replies_only = format!("iifgroup {MESH_GROUP} ct state != {{ established, related }} drop");

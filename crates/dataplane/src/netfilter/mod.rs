@@ -1,10 +1,12 @@
 //! Manages nftables, iptables and conntrack: load balancing, isolation and the rules for the host's firewall.
 
 pub(crate) mod conntrack;
+mod data_path_filter;
 pub(crate) mod docker_rules;
 pub(crate) mod firewall;
 pub(crate) mod isolation;
 pub(crate) mod load_balancer;
+mod mesh_marks;
 pub(crate) mod nf_tables;
 pub(crate) mod nft;
 pub(crate) mod peer_usage;

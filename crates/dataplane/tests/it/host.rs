@@ -16,14 +16,14 @@ const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ENTRY: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 
 /// Node 1 with a task behind port 8080.
-fn published() -> DesiredState {
+pub(crate) fn published() -> DesiredState {
     let mut state = desired(1, &[(1, ONE)], &[]);
     let ports = BTreeMap::from([((Protocol::Tcp, 8080), PublishedPort::new(80, BTreeSet::from([ONE.into()])))]);
     state.mesh = Some(Mesh { network: NET.into(), ports, snat_address: None });
     state
 }
 
-fn task(bed: &mut Testbed) -> Netns {
+pub(crate) fn task(bed: &mut Testbed) -> Netns {
     let task = bed.container(1, ONE);
     ip(&format!("-n {} route add default via 10.0.1.1", bed.full_name("c3")));
     task
@@ -142,7 +142,7 @@ fn an_overriding_port_wins_over_dockers_rules_while_it_has_a_backend() {
 }
 
 /// Runs a shell command in a namespace and returns its output.
-fn sh(namespace: &Netns, command: &str) -> String {
+pub(crate) fn sh(namespace: &Netns, command: &str) -> String {
     let output = namespace.enter(|| Ok(Command::new("sh").args(["-ec", command]).output())).expect("a namespace").expect("a shell");
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
@@ -212,7 +212,7 @@ fn each_repair_of_the_host_is_described() {
     assert_eq!(bed.planes[0].ensure(&published()).repairs, Vec::<String>::new());
     for (change, description) in [
         ("echo 0 >/proc/sys/net/ipv4/ip_forward".to_owned(), "sysctl net/ipv4/ip_forward=1 was changed".to_owned()),
-        ("ip route del 10.0.1.0/24".to_owned(), "the route to 10.0.1.0/24 was missing".to_owned()),
+        (format!("ip route del 10.0.1.0/24 table {}", bed.prefix(1).mesh_table()), "the route to 10.0.1.0/24 was missing".to_owned()),
         (format!("ip link set {uplink} down"), format!("the state of device {uplink} was changed")),
         (format!("ip address flush dev {uplink}"), "/30 was missing".to_owned()),
         (format!("nft delete table ip {}-isolation", bed.prefix(1)), "-isolation was changed".to_owned()),

@@ -10,7 +10,7 @@ use swarm_dataplane::{Mesh, Netns, Report};
 const TASK: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 
 /// Creates a bridge on host 1 with a container at 172.30.`number`.2.
-fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, IpAddr) {
+pub(crate) fn bridged(bed: &mut Testbed, bridge: &str, number: u8) -> (Netns, IpAddr) {
     let container = bed.pin(bridge);
     let host = bed.full_name("h1");
     let name = bed.full_name(bridge);

@@ -4,6 +4,7 @@ mod dns;
 mod encrypted;
 mod forged;
 mod host;
+mod host_network;
 mod ipv6;
 mod isolation;
 mod overlay;

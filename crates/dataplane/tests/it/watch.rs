@@ -45,6 +45,7 @@ async fn detects_external_changes_and_ignores_container_links() {
     assert!(changed.is_err(), "an unrelated change was reported");
 
     let prefix = bed.prefix(1).to_string();
+    let table = bed.prefix(1).mesh_table();
     let ours = [
         (&network, "ip route del 10.0.1.4/32".to_owned()),
         (&network, "ip neigh flush dev vx0 nud permanent".to_owned()),
@@ -54,8 +55,9 @@ async fn detects_external_changes_and_ignores_container_links() {
         (&network, "ip link del vx0".to_owned()),
         (&host, format!("nft delete table ip {prefix}")),
         (&host, format!("nft delete table ip {prefix}-isolation")),
-        (&host, "ip route del 10.0.1.0/24".to_owned()),
-        (&host, "ip route del 10.0.1.4/32".to_owned()),
+        (&host, format!("ip rule del table {table}")),
+        (&host, format!("ip route del 10.0.1.0/24 table {table}")),
+        (&host, format!("ip route del 10.0.1.4/32 table {table}")),
         (&host, format!("bridge fdb del 02:fe:00:00:00:02 dev {prefix}in")),
         (&host, format!("ip link del {prefix}up")),
     ];

@@ -134,7 +134,9 @@ pub(crate) fn allocate_addresses(pass: &mut PlanningPass<'_>, id: NetworkId, fam
         let quarantined = pass.allocations.quarantined.get(&id).unwrap_or(&network.quarantined);
         let free =
             |address: IpAddr| pass.state.address_holder(id, address).is_none() && !pass.allocations.addresses.contains(&(id, address));
-        let found = first_free(&of_family, &cursors, free, |address| is_quarantined(quarantined, address, pass.now));
+        // A host cannot forward a published port to its own address.
+        let is_of_host = |address| network.spec.ingress && pass.state.nodes().any(|node| node.host_addresses.contains(&address));
+        let found = first_free(&of_family, &cursors, free, |address| is_quarantined(quarantined, address, pass.now) || is_of_host(address));
         let Some((index, address)) = found else {
             let reason = exhausted_message(&network, is_v4);
             pass.allocations.exhausted.insert(id, reason.clone());

@@ -164,7 +164,7 @@ fn with_default_gateway(subnet: IpNet) -> Subnet {
 }
 
 /// Returns the first subnet after that of the newest network that overlaps no network and contains no node address. The subnets of removed
-/// networks are the last choice. Their reuse is safe, because each network has its own VNI and namespace.
+/// networks come later. Their reuse is safe, because each network has its own VNI and namespace. Those that a node routes come last.
 fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = IpNet> + Clone) -> Option<IpNet> {
     let taken: Vec<IpNet> = state.live_networks().flat_map(|n| &n.subnets).chain(requested).map(|s| s.subnet).collect();
     let released: Vec<IpNet> = state.networks().filter(|n| n.removed_at.is_some()).flat_map(|n| &n.subnets).map(|s| s.subnet).collect();
@@ -181,7 +181,12 @@ fn choose_subnet(state: &State, requested: &[Subnet], all: impl Iterator<Item = 
     let last = newest_first.iter().flat_map(|n| &n.subnets).map(|s| s.subnet).find(pool_of);
     let following = last.into_iter().flat_map(|last| all.clone().skip_while(move |net| *net != last).skip(1));
     let mut free = following.chain(all.clone()).filter(is_free);
-    free.clone().find(|net| !released.iter().any(|other| overlap(other, net))).or_else(|| free.next())
+    let routed = IpNet::aggregate(&state.nodes().flat_map(|node| &node.host_subnets).copied().collect());
+    // The merged subnets are sorted and disjoint.
+    let is_routed = |net: &IpNet| routed.get(routed.partition_point(|r| r.broadcast() < net.network())).is_some_and(|r| overlap(r, net));
+    let is_fresh = |net: &IpNet| !released.iter().any(|other| overlap(other, net));
+    let mut unrouted = free.clone().filter(|net| !is_routed(net));
+    unrouted.clone().find(is_fresh).or_else(|| unrouted.next()).or_else(|| free.next())
 }
 
 /// Returns the subnets of the cluster's address pools, in order.

@@ -362,3 +362,22 @@ fn a_route_replaces_only_the_tasks_without_a_network() {
         assert_eq!(world.state.addresses_of(ingress).count(), usize::from(is_replaced));
     }
 }
+
+#[test]
+fn a_subnet_that_a_node_routes_is_the_last_choice() {
+    for (first, second, expected) in [
+        ("10.0.0.0/16", "10.1.0.7/32", "10.1.1.0/24"),
+        ("10.0.1.0/24", "fd00::/64", "10.0.0.0/24"),
+        ("10.0.0.0/9", "10.128.0.0/9", "10.0.0.0/24"),
+    ] {
+        let mut world = World::with_nodes(2);
+        for (name, subnet) in [("n1", first), ("n2", second)] {
+            world.edit_node(name, |node| node.host_subnets = vec![subnet.parse().expect("a subnet")]);
+        }
+        let request = swarm_types::NetworkCreate { name: "blue".into(), driver: "overlay".into(), ..Default::default() };
+        let checked = swarm_types::validate::check_network(request).expect("a valid network");
+        let (id, _, changes) = swarm_planner::new_network(&world.state, &checked, world.now, &mut || [7; 16]).expect("a subnet is free");
+        world.commit(Actor::Operator, changes);
+        assert_eq!(world.state.network(id).expect("the network").subnets[0].subnet.to_string(), expected);
+    }
+}

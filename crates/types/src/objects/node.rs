@@ -98,6 +98,9 @@ pub struct NodeDescription {
     /// The addresses of the host's interfaces. Only agents send them; the managers store them outside the description.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<std::net::IpAddr>,
+    /// The subnets that the host routes. Only agents send them; the managers store them outside the description.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub subnets: Vec<ipnet::IpNet>,
     /// Only agents send them; the managers store them outside the description.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<NodeDevice>,
@@ -106,6 +109,8 @@ pub struct NodeDescription {
 impl NodeDescription {
     /// Every node may receive the addresses of all nodes. Further ones are dropped.
     pub const ADDRESSES_MAX: usize = 32;
+    /// A router may have thousands of routes. Further ones are dropped.
+    pub const SUBNETS_MAX: usize = 64;
 
     /// Returns every text that describes the host, each with the name of its field. Certificates come line by line.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {

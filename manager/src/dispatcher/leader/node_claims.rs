@@ -37,6 +37,7 @@ pub(super) fn restrict_claims<'a, I: Iterator<Item = &'a Node>>(stored: &Node, c
         refusals.push(format!("the data path address {address} is not that of one host"));
     }
     claimed.host_addresses.truncate(NodeDescription::ADDRESSES_MAX);
+    claimed.host_subnets.truncate(NodeDescription::SUBNETS_MAX);
     NodeDevice::enforce_limits(&mut claimed.devices);
     let resources = &mut claimed.api.description.resources;
     resources.nano_cpus = resources.nano_cpus.max(0);

@@ -82,6 +82,7 @@ fn set_description(node: &mut Node, new: &NodeDescription) {
         description.tls_info = node.api.description.tls_info.clone();
     }
     node.host_addresses = std::mem::take(&mut description.addresses);
+    node.host_subnets = std::mem::take(&mut description.subnets);
     node.devices = std::mem::take(&mut description.devices);
     node.api.description = description;
 }

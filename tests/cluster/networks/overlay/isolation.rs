@@ -81,7 +81,7 @@ fn plan_probes(cluster: &Cluster) -> Result<Vec<Probe>> {
     for mut row in rows.skip(1) {
         let receiver = row.next().context("an empty row")?;
         for (&sender, cell) in senders.iter().zip(row) {
-            let is_allowed = match cell.trim_end_matches(['¹', '²']) {
+            let is_allowed = match cell.trim_end_matches(['¹', '²', '³']) {
                 "yes" => true,
                 "no" => false,
                 _ => bail!("unknown cell {cell:?}"),

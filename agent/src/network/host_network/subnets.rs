@@ -1,0 +1,30 @@
+//! Lists the subnets that cluster networks should avoid.
+
+use crate::{blocking::run_blocking, chain, network::is_driver_name};
+use ipnet::IpNet;
+use std::net::IpAddr;
+use swarm_dataplane::observe_host_routes;
+
+/// A route up to this prefix length, such as 10.0.0.0/8, only says where the rest of the world is.
+const SUMMARY_ROUTE_BITS: u8 = 8;
+
+/// Returns the subnets that the host routes, merged and with IPv4 first.
+pub(crate) async fn observe_host_subnets() -> Result<Vec<IpNet>, String> {
+    let routes = run_blocking(observe_host_routes).await.map_err(|error| chain(&error))?;
+    let subnets = routes.into_iter().filter(|(_, device)| !device.as_deref().is_some_and(is_for_containers)).map(|(subnet, _)| subnet);
+    Ok(IpNet::aggregate(&subnets.filter(|subnet| subnet.prefix_len() > SUMMARY_ROUTE_BITS && is_routable(&subnet.addr())).collect()))
+}
+
+/// The devices of the engine and of agents come and go with containers. A report of each change would be a write.
+pub(crate) fn is_for_containers(device: &str) -> bool {
+    ["docker0", "docker_gwbridge"].contains(&device)
+        || device.strip_prefix("br-").is_some_and(|id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        || device.get(..8).is_some_and(is_driver_name)
+}
+
+pub(crate) fn is_routable(address: &IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+    }
+}
