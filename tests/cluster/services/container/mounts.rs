@@ -54,7 +54,8 @@ pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
 pub(crate) fn unsupported_mounts(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name driven --mount source=x,target=/x,volume-driver=nobodys {SLEEP}"))?;
     wait_for_pending(cluster, "driven", 1, "no suitable node (missing plugin on 3 nodes)")?;
-    let line = "--name newer --restart-condition none --mount type=bind,source=/not/there,target=/x,bind-create-src";
+    // Each host has its own /run. Elsewhere the engine would create the directory on the machine.
+    let line = "--name newer --restart-condition none --mount type=bind,source=/run/created,target=/x,bind-create-src";
     create(cluster, &format!("{line} {SLEEP}"))?;
     cluster.until("a task that runs or reports the missing API version", TIMEOUT, || {
         let tasks = cluster.tasks("newer")?;
