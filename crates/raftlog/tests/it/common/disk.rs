@@ -5,12 +5,14 @@ use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 /// `_IOR('X', 125, u32)`, and its flag for "without writing the journal first".
 const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Unmounted and detached when dropped, also after a failure.
 pub(crate) struct Disk {
@@ -98,8 +100,12 @@ impl Disk {
         self.try_mount().unwrap();
     }
 
+    /// Waits until no file is open. The threads of sled close theirs after the database is dropped.
     pub(crate) fn unmount(&self) {
-        run(Command::new("umount").arg(self.mount_point())).unwrap();
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while let Err(error) = run(Command::new("umount").arg(self.mount_point()).env("LC_ALL", "C")) {
+            assert!(error.contains("busy") && Instant::now() < deadline, "{error}");
+        }
     }
 
     fn filler(&self) -> PathBuf {
