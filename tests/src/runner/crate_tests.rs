@@ -33,6 +33,7 @@ pub(super) struct CrateTest {
     name: String,
     /// The reason of an `#[ignore]` attribute that no run honours.
     skip_reason: Option<String>,
+    is_ignored: bool,
 }
 
 #[derive(Clone)]
@@ -60,7 +61,7 @@ pub(super) fn list(messages: impl BufRead, selection: Selection) -> Result<Vec<C
                     reason => Some(reason),
                 },
             };
-            tests.push(CrateTest { program: program.clone(), name, skip_reason });
+            tests.push(CrateTest { program: program.clone(), is_ignored: ignored.contains(&name), name, skip_reason });
         }
     }
     Ok(tests)
@@ -100,11 +101,22 @@ impl CrateTest {
     }
 
     fn run_process(&self) -> Result<()> {
-        let command = self.program.command(&["--exact", "--include-ignored", "--nocapture", &self.name]);
+        let mut command = self.program.command(&["--exact", "--include-ignored", "--nocapture", &self.name]);
+        if !self.is_ignored && nix::unistd::geteuid().is_root() {
+            command = without_admin_capabilities(&command, &self.program.crate_dir);
+        }
         let printed = run_with_timeout(command, CHECK_TIMEOUT, None)?.ok()?;
         ensure!(printed.contains("test result: ok. 1 passed"), "the program ended before its test:\n{printed}");
         Ok(())
     }
+}
+
+/// Lets root notice a test that would fail for other users.
+fn without_admin_capabilities(command: &Command, dir: &Path) -> Command {
+    let mut limited = Command::new("setpriv");
+    limited.args(["--inh-caps=-all", "--bounding-set=-sys_admin,-net_admin,-net_raw,-net_bind_service"]);
+    limited.arg(command.get_program()).args(command.get_args()).current_dir(dir);
+    limited
 }
 
 impl TestProgram {

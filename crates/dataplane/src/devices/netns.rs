@@ -114,6 +114,11 @@ impl Netns {
         });
         result.map_err(|source| Error::Namespace { action: "enter", path: self.path.clone(), source })?
     }
+
+    /// Runs `work` on a new thread in the namespace of the caller. Unlike [`Self::enter`], it needs no privilege.
+    pub(crate) fn run_in_current<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+        on_a_thread(|| Ok(work())).map_err(|source| Error::Run { program: "a thread", source })?
+    }
 }
 
 /// Mounts at `path` the namespace that `enter` moves its thread to.

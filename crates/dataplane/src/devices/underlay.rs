@@ -28,7 +28,7 @@ impl Underlay {
             let socket = UdpSocket::bind((unspecified(Family::of(address)), 0)).ok()?;
             socket.connect((to, DISCARD_PORT)).and_then(|()| socket.local_addr()).ok().map(|local| local.ip())
         };
-        Netns::current()?.enter(|| {
+        Netns::run_in_current(|| {
             Kernel::with_connection(async |kernel| {
                 for address in std::iter::once(address).chain(beyond_nat.filter_map(source_towards).take(1)) {
                     if let Some(mtu) = kernel.mtu_of(address).await? {
@@ -43,7 +43,7 @@ impl Underlay {
 
 /// Returns the destinations in the main routing table, each with the name of its device if it has one.
 pub fn observe_host_routes() -> Result<Vec<(IpNet, Option<String>)>, Error> {
-    Netns::current()?.enter(|| {
+    Netns::run_in_current(|| {
         Kernel::with_connection(async |kernel| {
             let links = kernel.links().await?;
             let device_of = |value| {

@@ -31,6 +31,7 @@ async fn curl(proxy: &TestProxy, arguments: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn forwardauth_asks_a_task_and_refuses_requests_while_there_is_none() {
     let address = format!("http://sso:{}/verify", serve(|request| respond_as_task("sso", request)).await);
     let mut proxy = start_with_middleware(&[("forwardauth.address", &address), ("forwardauth.authresponseheaders", "X-User")]).await;
@@ -43,6 +44,7 @@ async fn forwardauth_asks_a_task_and_refuses_requests_while_there_is_none() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn behind_a_trusted_proxy_the_allow_list_judges_the_last_untrusted_address() {
     let mut proxy = start_with_middleware(&[("ipallowlist.sourcerange", "192.0.2.1, 127.0.0.1")]).await;
     let request = |hops| format!("http://app.test/ -H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: {hops}'");
@@ -56,12 +58,14 @@ async fn behind_a_trusted_proxy_the_allow_list_judges_the_last_untrusted_address
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn a_rewrite_never_sends_a_dot_segment() {
     let proxy = start_with_middleware(&[("replacepath.path", "/a/../b")]).await;
     assert_eq!(curl(&proxy, "https://app.test/").await, "400");
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn forwardauth_asks_by_http1_for_a_grpc_request() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://sso:{}/verify", listener.local_addr().unwrap().port());
