@@ -61,10 +61,12 @@ complete zsh zsh/vendor-completions/_swarm
 complete zsh zsh/site-functions/_swarm
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# Both formats sort a version with a tilde before its release.
+package_version=$(echo "$version" | tr - "~")
 # Debian and Ubuntu have an unrelated package "swarm" at version 3. Without the epoch, `apt upgrade` would install it over this one.
-cargo deb --quiet --package swarm-agent --no-build --no-strip --compress-system --deb-version "1:$version-1" \
+cargo deb --quiet --package swarm-agent --no-build --no-strip --compress-system --deb-version "1:$package_version-1" \
 	--output "$out/swarm_$version-1_$(dpkg --print-architecture).deb" >/dev/null
-cargo generate-rpm --package agent --output "$out/swarm-$version-1.$(uname -m).rpm"
+cargo generate-rpm --package agent --set-metadata "version = '$package_version'" --output "$out/swarm-$version-1.$(uname -m).rpm"
 install packaging/install.sh "$root/"
 name=swarm-$version-linux-$(uname -m)
 tar -czf "$out/$name.tar.gz" -C "$out" --owner 0 --group 0 --transform "s,^root,$name," root
