@@ -52,7 +52,8 @@ for number in 1 2 3; do
 	role=worker
 	[ "$number" -gt "$managers" ] || role=manager
 	{
-		[ "$number" -eq 1 ] || on "h$number" swarm join --token "$(docker swarm join-token --quiet $role)" h1:2377
+		address=$(getent hosts "h$number" | cut -d ' ' -f 1)
+		[ "$number" -eq 1 ] || on "h$number" swarm join --advertise-addr "$address" --token "$(docker swarm join-token --quiet $role)" h1:2377
 		on "h$number" load --quiet --input httpd.tar
 		on "h$number" load --quiet --input "${CARGO_TARGET_DIR:-$here/../../target}/examples/postgres.tar"
 	} &

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use swarm_testkit::{Cluster, MissingPrerequisite};
+use swarm_testkit::{Cluster, MissingPrerequisite, Testbed};
 
 /// A check that takes longer has hung.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(1200);
@@ -22,11 +22,18 @@ pub type Check<T> = (&'static str, fn(&T) -> Result<()>);
 pub trait Fixture: Sync {
     /// The end of every daemon's log, shown when a check fails.
     fn logs(&self) -> String;
+
+    /// The last check also fails if one of these hosts has lost a route.
+    fn testbed(&self) -> Option<&Testbed>;
 }
 
 impl Fixture for Cluster {
     fn logs(&self) -> String {
         Self::logs(self)
+    }
+
+    fn testbed(&self) -> Option<&Testbed> {
+        Some(Self::testbed(self))
     }
 }
 
@@ -34,6 +41,10 @@ impl Fixture for Cluster {
 impl Fixture for () {
     fn logs(&self) -> String {
         String::new()
+    }
+
+    fn testbed(&self) -> Option<&Testbed> {
+        None
     }
 }
 
@@ -122,13 +133,14 @@ fn run_checks<T: Fixture>(set_up: fn() -> Result<T>, order: CheckOrder, checks: 
         }
     };
     let mut failed: Option<&'static str> = None;
-    for (name, check) in checks {
+    for (number, (name, check)) in (1..).zip(checks) {
         if let Some(failed) = failed.filter(|_| order == CheckOrder::Sequence) {
             report(name, Outcome::Skipped(format!("it builds on \"{failed}\", which did not pass")), Duration::ZERO);
             continue;
         }
         let start = Instant::now();
-        let outcome = match run_check(&fixture, *check) {
+        let check_teardown = |()| fixture.testbed().filter(|_| number == checks.len()).map_or(Ok(()), Testbed::check_routes);
+        let outcome = match run_check(&fixture, *check).and_then(check_teardown) {
             Ok(()) => Outcome::Passed,
             Err(error) if error.is::<MissingPrerequisite>() => {
                 failed = Some(name);

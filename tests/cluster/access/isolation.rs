@@ -84,7 +84,7 @@ fn check_network(cluster: &Cluster) -> Result<()> {
 fn set_up_hosts(cluster: &Cluster) -> Result<()> {
     for (command, address) in [("route add local", METADATA), ("route add local", INTERNET), ("addr add", SECOND_ADDRESS)] {
         cluster.host(1).sh(&format!("ip {command} {address} dev lo"))?.ok()?;
-        cluster.host(WORKER).sh(&format!("ip route add {address} via {}", cluster.host(1).ip()))?.ok()?;
+        cluster.testbed().change_routes(cluster.host(WORKER), &format!("ip route add {address} via {}", cluster.host(1).ip()))?;
     }
     for number in [1, WORKER] {
         cluster

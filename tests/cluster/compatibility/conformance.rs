@@ -53,12 +53,16 @@ struct Setup {
     agent: AgentProcess,
     ours: Side,
     docker: Side,
-    _testbed: Testbed,
+    testbed: Testbed,
 }
 
 impl Fixture for Setup {
     fn logs(&self) -> String {
         self.agent.log_tail(20)
+    }
+
+    fn testbed(&self) -> Option<&Testbed> {
+        Some(&self.testbed)
     }
 }
 
@@ -74,7 +78,7 @@ impl Setup {
         let agent = AgentProcess::start(testbed.host(1), AgentOptions::default())?;
         let ours = Side::new(testbed.host(1), agent.socket())?;
         let docker = Side::new(testbed.host(2), testbed.host(2).docker_socket())?;
-        Ok(Self { agent, ours, docker, _testbed: testbed })
+        Ok(Self { agent, ours, docker, testbed })
     }
 
     /// Runs the cases of a script on both sides at the same time.

@@ -33,6 +33,10 @@ impl Fixture for Hosts {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
+
+    fn testbed(&self) -> Option<&swarm_testkit::Testbed> {
+        Some(self.cluster.testbed())
+    }
 }
 
 impl Hosts {

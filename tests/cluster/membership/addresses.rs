@@ -59,7 +59,7 @@ fn address(cluster: &Cluster, number: u8, round: u8) -> Ipv4Addr {
 
 fn move_host(cluster: &Cluster, number: u8, round: u8) -> Result<Ipv4Addr> {
     let ip = address(cluster, number, round);
-    cluster.host(number).sh(&format!("ip -4 addr flush dev eth0 && ip addr add {ip}/24 dev eth0"))?.ok()?;
+    cluster.testbed().change_routes(cluster.host(number), &format!("ip -4 addr flush dev eth0 && ip addr add {ip}/24 dev eth0"))?;
     Ok(ip)
 }
 
@@ -144,7 +144,7 @@ fn last_manager_starts_over(cluster: &Cluster, writes: &WriteRecorder) -> Result
     stop_manager_host(cluster, 2)?;
     // The old address stays, so only the flag can cause the change.
     let ip = address(cluster, 1, 5).to_string();
-    cluster.host(1).sh(&format!("ip addr add {ip}/24 dev eth0"))?.ok()?;
+    cluster.testbed().change_routes(cluster.host(1), &format!("ip addr add {ip}/24 dev eth0"))?;
     cluster.docker(1, &["swarm", "init", "--force-new-cluster", "--advertise-addr", &ip])?.ok()?;
     wait_for_manager_at(cluster, 1, ip)?;
     for number in [2, 3] {

@@ -31,7 +31,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::up(2)?;
     for host in cluster.testbed().hosts() {
-        host.sh(&format!("ip route add unreachable {ADVERTISED}"))?.ok()?;
+        cluster.testbed().change_routes(host, &format!("ip route add unreachable {ADVERTISED}"))?;
     }
     let ip = cluster.host(1).ip();
     swarm_stdout(&cluster, &format!("init --advertise-addr {ADVERTISED} --listen-addr {ip} --data-path-addr {ip}"))?;

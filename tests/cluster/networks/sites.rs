@@ -136,6 +136,10 @@ impl Fixture for DistantCluster {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
+
+    fn testbed(&self) -> Option<&Testbed> {
+        Some(self.cluster.testbed())
+    }
 }
 
 /// Random loss would make the check a matter of luck, so the simulation covers it. `SWARM_LINK_LOSS=0.015` loses 3 % between hosts.

@@ -63,6 +63,10 @@ impl Fixture for Setup {
     fn logs(&self) -> String {
         self.cluster.logs()
     }
+
+    fn testbed(&self) -> Option<&swarm_testkit::Testbed> {
+        Some(self.cluster.testbed())
+    }
 }
 
 /// A registry process that is killed on drop.

@@ -53,7 +53,7 @@ impl Dockerd {
             .args(["--iptables=true", "--log-level=info"])
             .args(["--default-address-pool", "base=172.30.0.0/16,size=24"])
             // Test registries serve plain HTTP on their host's address.
-            .args(["--insecure-registry", "10.77.0.0/16"])
+            .args(["--insecure-registry", "10.0.0.0/16"])
             .args(extra_args);
         let mut child = spawn_daemon(command, &host.docker_log())?;
         let ready = wait::until("a response from dockerd", TIMEOUT, || {

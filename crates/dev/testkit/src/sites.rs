@@ -1,4 +1,4 @@
-//! Gives a host the network of another site: a second LAN, a 1:1 NAT, or a distant link. The changes end when the host loses power.
+//! Gives a host the network of another site: a second LAN, a NAT, a narrow path, or a distant link. The changes end when the host loses power.
 //!
 //! The switch is the router and the neighbour in each site. [`Host::ip`] stays the address at which the others reach the host.
 
@@ -46,7 +46,7 @@ impl Testbed {
             "ip link add {port} up type veth peer name eth1 netns {netns}
              ip address add {neighbour}/24 dev {port}"
         ))?;
-        host.sh(&format!("ip address add {address}/24 dev eth1 && ip link set eth1 up"))?.ok().map(drop)
+        self.change_routes(host, &format!("ip address add {address}/24 dev eth1 && ip link set eth1 up"))
     }
 
     /// Moves the host into the /24 of `private`, behind a 1:1 NAT. Like many clouds, the NAT does not serve the host itself.
@@ -72,7 +72,32 @@ impl Testbed {
         ))?;
         let script =
             format!("ip -4 address flush dev eth0 && ip address add {private}/24 dev eth0 && ip route add 10.0.0.0/8 via {router}");
-        host.sh(&script)?.ok().map(drop)
+        self.change_routes(host, &script)
+    }
+
+    /// Like [`Self::move_behind_nat`], but the router chooses other ports and admits only replies.
+    pub fn move_behind_home_router(&self, host: &Host, private: Ipv4Addr) -> Result<()> {
+        self.move_behind_nat(host, private)?;
+        let port = host.hostname();
+        let public = host.ip();
+        self.outside_sh(&format!(
+            "nft delete table ip {port}
+             nft 'table ip {port} {{
+                 chain from_site {{ type nat hook postrouting priority 100; ip saddr {private} snat to {public} random; }}
+                 chain to_site {{ type filter hook forward priority 0; oifname {port} ct state != {{ established, related }} drop; }}
+             }}'"
+        ))
+        .map(drop)
+    }
+
+    /// Silently drops the packets above `mtu` bytes between the host and the others.
+    pub fn narrow_path(&self, host: &Host, mtu: u16) -> Result<()> {
+        // With offloads the switch would see packets of 64 KiB.
+        for host in self.hosts() {
+            host.sh("ip link set eth0 gso_max_segs 1")?.ok()?;
+        }
+        let drop_large = |side| format!("nft add rule bridge bed forward {side} {} meta length gt {mtu} drop\n", host.hostname());
+        self.outside_sh(&["iifname", "oifname"].map(drop_large).concat()).map(drop)
     }
 
     /// Delays each frame between the host and the switch, and loses the share `loss` of them. Not every kernel has netem.

@@ -17,7 +17,7 @@ use crate::network::capture::Capture;
 use crate::network::switch::{Switch, connect_from, netns_path};
 use crate::output::run;
 
-/// The number of a testbed is the third byte of its addresses.
+/// The number of a testbed selects the third byte of its addresses.
 const TESTBEDS_MAX: u8 = 250;
 /// The capacity of a testbed's /24, rounded down.
 const HOSTS_MAX: u8 = 200;
@@ -117,6 +117,17 @@ impl Testbed {
         let stream = self.connect_from_outside(to)?;
         stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
         Request::get(path).send(stream, &to.to_string())
+    }
+
+    /// Fails if a host has other routes than the test has given it, or has lost its way to a neighbour in the ingress subnet.
+    pub fn check_routes(&self) -> Result<()> {
+        self.hosts.iter().filter(|host| host.is_on()).try_for_each(|host| self.switch.check_routes(host.number()))
+    }
+
+    /// Runs a script that changes the routes of a host on purpose.
+    pub fn change_routes(&self, host: &Host, script: &str) -> Result<()> {
+        host.sh(script)?.ok()?;
+        self.switch.record_routes(host.number())
     }
 
     /// Starts capturing all frames on the switch.

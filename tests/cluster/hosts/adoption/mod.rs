@@ -36,6 +36,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     build_images(&["postgres"])?;
     let cluster = Cluster::up(3)?;
+    cluster.testbed().move_behind_nat(cluster.host(3), [192, 168, 3, 10].into())?;
     cluster.start_sshd()?;
     let mut command = cluster.host(1).command("sh");
     command.arg(repository_root().join("examples/migrate/up.sh")).env("CARGO_TARGET_DIR", target_dir());

@@ -2,14 +2,16 @@
 //!
 //! In the machine's own namespace, a dockerd there would send bridged frames through its firewall.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use nix::sched::{CloneFlags, setns};
 
 use crate::output::{run, run_with_input};
@@ -19,20 +21,24 @@ use crate::output::{run, run_with_input};
 pub(crate) struct Switch {
     /// The testbed's name, which is the prefix of all its namespaces.
     testbed: String,
-    /// The testbed's number, which is the third byte of all its addresses.
+    /// The testbed's number, which selects its /24 from the end of 10.0.0.0/16.
     number: u8,
+    /// The routes that the test has given each host.
+    routes: Mutex<BTreeMap<u8, String>>,
 }
 
 /// The last byte of the switch's own address, from which external clients connect.
 const OUTSIDE: u8 = 254;
+/// A machine in another subnet of the site. The ingress network gets the same subnet.
+const NEIGHBOUR: &str = "10.0.0.254";
 
 impl Switch {
     pub(crate) fn new(testbed: &str, number: u8) -> Self {
-        Self { testbed: testbed.to_owned(), number }
+        Self { testbed: testbed.to_owned(), number, routes: Mutex::default() }
     }
 
     pub(crate) fn address(&self, host: u8) -> Ipv4Addr {
-        Ipv4Addr::new(10, 77, self.number, host)
+        Ipv4Addr::new(10, 0, u8::MAX - self.number, host)
     }
 
     pub(crate) fn outside_address(&self) -> Ipv4Addr {
@@ -72,6 +78,7 @@ impl Switch {
         ip(&["-n", &netns, "link", "add", "br0", "type", "bridge"])?;
         let address = format!("{}/24", self.outside_address());
         ip(&["-n", &netns, "addr", "add", &address, "dev", "br0"])?;
+        ip(&["-n", &netns, "addr", "add", NEIGHBOUR, "dev", "br0"])?;
         ip(&["-n", &netns, "link", "set", "br0", "up"])?;
         self.nft(
             "table bridge bed {
@@ -103,7 +110,36 @@ impl Switch {
         ip(&["-n", &netns, "addr", "add", &address, "dev", "eth0"])?;
         ip(&["-n", &netns, "link", "set", "eth0", "up"])?;
         ip(&["-n", &netns, "route", "add", "10.0.0.0/8", "via", &self.outside_address().to_string()])?;
-        ip(&["-n", &netns, "route", "add", "unreachable", "default"])
+        ip(&["-n", &netns, "route", "add", "unreachable", "default"])?;
+        self.record_routes(host)
+    }
+
+    pub(crate) fn record_routes(&self, host: u8) -> Result<()> {
+        let routes = self.observe_routes(host)?;
+        self.routes.lock().expect("the lock is not poisoned").insert(host, routes);
+        Ok(())
+    }
+
+    pub(crate) fn check_routes(&self, host: u8) -> Result<()> {
+        let now = self.observe_routes(host)?;
+        let before = self.routes.lock().expect("the lock is not poisoned")[&host].clone();
+        ensure!(now == before, "the routes of host {host} have changed from\n{before}\nto\n{now}");
+        Ok(())
+    }
+
+    /// Returns the main table without the subnets of bridges and of the mesh's link, and the way to the neighbour if there is one.
+    fn observe_routes(&self, host: u8) -> Result<String> {
+        let route = |args: &[&str]| {
+            let mut command = Command::new("ip");
+            command.args(["-n", &self.host_netns(host), "route"]).args(args);
+            run(command)?.lines()
+        };
+        let mut lines = route(&["show"])?;
+        lines.retain(|line| line.contains(" dev eth") || !line.contains(" proto kernel "));
+        if lines.iter().any(|line| line.starts_with("10.0.0.0/8 ")) {
+            lines.extend(route(&["get", NEIGHBOUR])?.into_iter().take(1));
+        }
+        Ok(Vec::from_iter(lines.iter().map(|line| line.trim().trim_end_matches(" linkdown"))).join("\n"))
     }
 
     /// Removes a host's namespace and its link.
