@@ -42,6 +42,7 @@ fn list_scenarios() -> Vec<Scenario> {
         networks::changes::scenarios,
         networks::views::scenarios,
         networks::sites::scenarios,
+        networks::encryption_switch::scenarios,
         operations::demo::scenarios,
         faults::host_failures::scenarios,
         services::updates::scenarios,

@@ -19,7 +19,7 @@ pub(super) async fn check_vni_rules(view: NetworkView) -> Vec<Finding> {
         Err(error) => return vec![Finding::warning("firewall", chain(&error), "Check that `iptables -t mangle -S` works")],
     };
     let mut findings = Vec::new();
-    for network in view.tables.values().map(|table| &table.network).filter(|network| !network.encrypted) {
+    for network in view.tables.values().map(|table| &table.network).filter(|network| !network.encrypted && !view.encrypts_all()) {
         let removals: Vec<_> = rules.iter().filter(|rule| rule.vni == network.vni).map(|rule| rule.removal.as_str()).collect();
         if !removals.is_empty() {
             let message =

@@ -124,7 +124,17 @@ fn check_kernel() -> Vec<Finding> {
         Ok(()) => finding,
         Err(error) => Finding::error(&finding.check, chain(&error), advice),
     });
-    findings.into_iter().chain(check_bridges()).collect()
+    findings.into_iter().chain(check_bridges()).chain(check_egress()).collect()
+}
+
+fn check_egress() -> Option<Finding> {
+    const CUT_OFF: &str =
+        "the host has only IPv6 and docker_gwbridge only IPv4, so tasks without a published port cannot reach the outside";
+    const ADVICE: &str = "Drain the node, run `docker network rm docker_gwbridge`, and activate the node";
+    match swarm_dataplane::HostEgress::observe() {
+        Ok(egress) => egress.has_ipv4_gateway_bridge.then(|| Finding::warning("egress", CUT_OFF, ADVICE)),
+        Err(error) => Some(Finding::warning("egress", chain(&error), "Check that `ip route` works")),
+    }
 }
 
 fn check_bridges() -> Option<Finding> {

@@ -5,7 +5,8 @@ use super::{
     host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
     monitor::{PathMonitor, ROUND},
-    paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_avoidance, check_transport, describe_failed, list_paths},
+    path_mtu::PathMtus,
+    paths::{NamedPaths, PeerPath, ReplySizes, Transport, check_avoidance, check_transport, describe_failed, drop_untestable, list_paths},
     prober::{Prober, SMALL_BYTES},
     published_ports::check_published_ports,
     subnets::{self, check_subnets},
@@ -35,6 +36,8 @@ use tokio::{
 const FIRST_ATTEMPTS: u32 = 3;
 /// Attempts after the leader has confirmed the node. They take four seconds, so an overloaded agent can reply.
 const FINAL_ATTEMPTS: u32 = 16;
+/// They fit into a round. With 3 % loss, all fail by chance once in 400 million measurements.
+const MTU_ATTEMPTS: u32 = 7;
 /// A new node receives its data path address shortly after its session opens.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -51,7 +54,7 @@ pub(crate) struct MemberChecks {
 impl MemberChecks {
     pub(super) fn new(node_id: NodeId, host: HostChecks, managers: ManagerChecks, networks: Networks) -> Self {
         let config = networks.config_tx().subscribe();
-        Self { node_id, host, managers, networks, config, prober: Prober::new(), failed_paths: watch::Sender::default() }
+        Self { node_id, host, managers, prober: Prober::new(networks.prefix), networks, config, failed_paths: watch::Sender::default() }
     }
 
     /// Sends and answers probes until it is dropped. The session must run in the same future: an agent that is too slow to reply then also
@@ -59,8 +62,9 @@ impl MemberChecks {
     pub(crate) async fn monitor_paths(&self) {
         let rounds = async {
             let mut monitor = PathMonitor::new(rand::random::<u16>().into());
+            let mut mtus = PathMtus::default();
             loop {
-                tokio::join!(self.run_round(&mut monitor), sleep(ROUND));
+                tokio::join!(self.run_round(&mut monitor, &mut mtus), sleep(ROUND));
             }
         };
         tokio::join!(self.prober.serve(true, &self.config), self.prober.serve(false, &self.config), rounds);
@@ -72,12 +76,13 @@ impl MemberChecks {
         [("vxlan", count(Transport::Vxlan)), ("wireguard", count(Transport::Wireguard))]
     }
 
-    async fn run_round(&self, monitor: &mut PathMonitor) {
+    async fn run_round(&self, monitor: &mut PathMonitor, mtus: &mut PathMtus) {
         let small = |path: &PeerPath| (*path, SMALL_BYTES);
         let mut paths = list_paths(self.node_id, &self.networks.view());
         paths.retain(|path| path.is_used);
         let probed = monitor.plan_round(&paths);
         let replies = self.prober.exchange(&Vec::from_iter(probed.iter().map(small)), 1, ROUND).await;
+        self.measure_mtus(mtus.plan_round(&paths, replies.keys().copied()), mtus).await;
         let suspects = monitor.record_round(&probed, &replies);
         if !suspects.is_empty() {
             match self.confirm_failures(suspects.iter().map(small).collect(), &mut ReplySizes::new()).await {
@@ -90,6 +95,23 @@ impl MemberChecks {
                 problem if problem.is_empty() => tracing::info!("no path to a connected node fails any more"),
                 problem => tracing::warn!(problem, "a path to another node failed; check the firewalls, or run `swarm doctor`"),
             }
+        }
+    }
+
+    async fn measure_mtus(&self, due: Vec<PeerPath>, mtus: &mut PathMtus) {
+        // `swarm doctor` reports a missing interface.
+        if !due.is_empty()
+            && let Ok((_, Some(underlay))) = self.observe_address().await
+        {
+            let view = self.networks.view();
+            let paths = Vec::from_iter(due.into_iter().map(|path| (path, path.transport.packet_bytes_max(&view, underlay.mtu))));
+            let sizes = self.prober.probe(&paths, MTU_ATTEMPTS).await;
+            for (path, sent) in paths {
+                mtus.record(path, sizes.get(&path).copied().unwrap_or_default(), sent);
+            }
+        }
+        if send_if_changed(&self.networks.path_mtu_tx, mtus.lowest()) {
+            tracing::info!(path_mtu = mtus.lowest(), "the networks adapt to a change of the MTU between the nodes");
         }
     }
 
@@ -150,6 +172,15 @@ impl MemberChecks {
         findings
     }
 
+    async fn check_wireguard(&self) -> Finding {
+        const ADVICE: &str = "Free the port or set --encrypted-port of swarm-agent, and install the kernel module wireguard or tun";
+        match self.networks.check_tunnel().await {
+            Ok(port) => Finding::ok(Finding::WIREGUARD, format!("WireGuard can use UDP {port}")),
+            Err(reason) if self.networks.view().encrypts_all() => Finding::error(Finding::WIREGUARD, reason, ADVICE),
+            Err(reason) => Finding::warning(Finding::WIREGUARD, reason, ADVICE),
+        }
+    }
+
     fn check_networks(&self) -> Vec<Finding> {
         const ADVICE: &str = "Remove the cause, and the agent retries by itself";
         let status = self.networks.status().borrow().clone();
@@ -195,14 +226,19 @@ impl MemberChecks {
         let paths: Vec<_> = list_paths(self.node_id, &view).into_iter().map(|path| (path, packet_bytes(path.transport))).collect();
         let mut sizes = self.prober.probe(&paths, FIRST_ATTEMPTS).await;
         match self.confirm_failures(paths, &mut sizes).await {
-            Ok(failed) => findings.extend(Transport::ALL.into_iter().flat_map(|of| check_transport(of, packet_bytes(of), &failed, &sizes))),
+            Ok(mut failed) => {
+                drop_untestable(&mut failed, &sizes);
+                findings.extend(Transport::available(&view).flat_map(|of| check_transport(of, packet_bytes(of), &failed, &sizes)));
+            }
             Err(reason) => findings.push(Finding::warning(
                 "session",
                 format!("some nodes do not reply to probes, and may be down: {reason}"),
                 "Run the check again when this node reaches a leader",
             )),
         }
-        let peers = BTreeSet::from_iter(sizes.keys().map(|path| path.remote.ip()));
+        findings.push(self.check_wireguard().await);
+        let is_open = |path: &&PeerPath| view.nodes.get(&path.node).is_some_and(|peer| !peer.is_behind_nat);
+        let peers = BTreeSet::from_iter(sizes.keys().filter(is_open).map(|path| path.remote.ip()));
         // The nodes form a ring, so each receives connections from one other.
         (findings, Some((underlay.address, peers.range(address..).chain(&peers).next().copied())))
     }
@@ -219,7 +255,8 @@ impl MemberChecks {
     }
 
     fn path_problem(&self, transport: Transport) -> Option<String> {
-        describe_failed(transport, &self.failed_paths.borrow()).map(|finding| finding.message)
+        let messages = Vec::from_iter(describe_failed(transport, &self.failed_paths.borrow()).into_iter().map(|finding| finding.message));
+        (!messages.is_empty()).then(|| messages.join("; "))
     }
 
     fn path_problems(&self) -> Vec<String> {
@@ -236,7 +273,8 @@ impl NetworkInspector for MemberChecks {
             let mut diagnosis = self.networks.diagnose(request.network).await;
             let view = self.networks.view();
             for network in diagnosis.networks.iter_mut().filter(|network| network.error.is_empty()) {
-                network.error = network.id.and_then(|id| self.path_problem(Transport::of(view.tables.get(&id)?))).unwrap_or_default();
+                network.error =
+                    network.id.and_then(|id| self.path_problem(Transport::of(&view, view.tables.get(&id)?))).unwrap_or_default();
             }
             diagnosis
         })

@@ -1,6 +1,7 @@
-//! Runs this host's checks of `swarm doctor`, and monitors the paths to the other nodes.
+//! Runs this host's checks of `swarm doctor`, and monitors the paths to the other nodes and their MTU.
 //!
-//! A *path* is the VXLAN or the WireGuard port of another node. It works if a probe and its reply both arrive.
+//! A *path* is the VXLAN or the WireGuard port of another node. It works if a probe and its reply both arrive. While the swarm
+//! encrypts everything, the probes pass through the tunnel.
 //!
 //! Invariants:
 //! - The checks change nothing on the host or in the cluster.
@@ -12,6 +13,7 @@ mod host;
 mod managers;
 mod member;
 mod monitor;
+mod path_mtu;
 mod paths;
 mod prober;
 mod published_ports;

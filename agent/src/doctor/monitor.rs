@@ -74,8 +74,6 @@ impl PathMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::paths::Transport;
-    use swarm_types::NodeId;
 
     #[derive(Default)]
     struct Simulation {
@@ -89,10 +87,7 @@ mod tests {
     impl Simulation {
         /// `replies` takes the number of the round and the number of the peer.
         fn run(&mut self, peers: u16, rounds: usize, is_connected: bool, replies: impl Fn(usize, u16) -> bool) {
-            let node = NodeId::from_random([1; 16]);
-            let address = |port: u16| ([192, 0, 2, 1], port).into();
-            let path = |peer| PeerPath { transport: Transport::Vxlan, node, local: address(0), remote: address(peer), is_used: true };
-            let paths: Vec<_> = (0..peers).map(path).collect();
+            let paths: Vec<_> = (0..peers).map(PeerPath::sample).collect();
             for round in 0..rounds {
                 let before = self.monitor.failed.clone();
                 let probed = self.monitor.plan_round(&paths);

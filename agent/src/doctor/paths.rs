@@ -11,6 +11,8 @@ use swarm_types::{Finding, NodeId, OPTION_MTU, Severity};
 
 /// A message counts further nodes without naming them.
 const NAMED_NODES_MAX: usize = 5;
+/// The networks adapt to no narrower path, because one node could otherwise slow down all. Every path that carries IPv6 has this MTU.
+pub(super) const PATH_MTU_MIN: u16 = 1280;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Transport {
@@ -21,8 +23,13 @@ pub(super) enum Transport {
 impl Transport {
     pub(super) const ALL: [Self; 2] = [Self::Vxlan, Self::Wireguard];
 
-    pub(super) fn of(table: &NetworkTable) -> Self {
-        if table.network.encrypted { Self::Wireguard } else { Self::Vxlan }
+    /// The transports that the networks of the swarm may use.
+    pub(super) fn available(view: &NetworkView) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(|transport| *transport == Self::Wireguard || !view.encrypts_all())
+    }
+
+    pub(super) fn of(view: &NetworkView, table: &NetworkTable) -> Self {
+        if view.encrypts_all() || table.network.encrypted { Self::Wireguard } else { Self::Vxlan }
     }
 
     pub(super) fn endpoint(self, view: &NetworkView, node: &DataPathNode) -> Option<SocketAddr> {
@@ -41,13 +48,13 @@ impl Transport {
     }
 
     fn tables(self, view: &NetworkView) -> impl Iterator<Item = &NetworkTable> {
-        view.tables.values().map(|table| &**table).filter(move |table| Self::of(table) == self)
+        view.tables.values().map(|table| &**table).filter(move |table| Self::of(view, table) == self)
     }
 
     fn check(self) -> &'static str {
         match self {
             Self::Vxlan => "vxlan-path",
-            Self::Wireguard => "wireguard-path",
+            Self::Wireguard => Finding::WIREGUARD_PATH,
         }
     }
 
@@ -67,6 +74,19 @@ pub(super) struct PeerPath {
     pub(super) remote: SocketAddr,
     /// Whether the two nodes share a network with this transport.
     pub(super) is_used: bool,
+    /// From 0 to 2.
+    pub(super) ends_behind_nat: usize,
+    /// The data path index of the other node, if the probes pass through the tunnel.
+    pub(super) tunnel_peer: Option<u16>,
+}
+
+#[cfg(test)]
+impl PeerPath {
+    pub(super) fn sample(remote_port: u16) -> Self {
+        let [local, remote] = [0, remote_port].map(|port| ([192, 0, 2, 1], port).into());
+        let node = NodeId::from_random([1; 16]);
+        Self { transport: Transport::Vxlan, node, local, remote, is_used: true, ends_behind_nat: 0, tunnel_peer: None }
+    }
 }
 
 /// Paths with the host name of the other node.
@@ -78,7 +98,7 @@ pub(super) type ReplySizes = BTreeMap<PeerPath, u16>;
 pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
     let Some(own) = view.nodes.get(&node) else { return Vec::new() };
     let mut paths = Vec::new();
-    for transport in Transport::ALL {
+    for transport in Transport::available(view) {
         let has_ingress = transport.tables(view).any(|table| table.network.ingress);
         let endpoints = transport.tables(view).filter(|_| !has_ingress).flat_map(|table| table.endpoints.values());
         let sharing: BTreeSet<_> =
@@ -87,38 +107,65 @@ pub(super) fn list_paths(node: NodeId, view: &NetworkView) -> Vec<PeerPath> {
         paths.extend(peers.filter_map(|peer| {
             let local = transport.endpoint(view, own)?;
             let remote = transport.endpoint(view, peer)?;
-            Some(PeerPath { transport, node: peer.node, local, remote, is_used: has_ingress || sharing.contains(&peer.node) })
+            Some(PeerPath {
+                transport,
+                node: peer.node,
+                local,
+                remote,
+                is_used: own.encrypts_all || has_ingress || sharing.contains(&peer.node),
+                ends_behind_nat: usize::from(own.is_behind_nat) + usize::from(peer.is_behind_nat),
+                tunnel_peer: u16::try_from(peer.index).ok().filter(|_| own.encrypts_all),
+            })
         }));
     }
     paths
 }
 
-/// Returns one finding for all `failed` paths of a transport.
-pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Option<Finding> {
-    let paths: Vec<_> = failed.iter().filter(|(path, _)| path.transport == transport).collect();
-    let ports: BTreeSet<_> = paths.iter().flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()]).collect();
-    let ports = Vec::from_iter(ports).join(" and ");
-    let message = format!("{} cannot reach {} on UDP {ports}", transport.networks(), name_nodes(&paths));
-    finding_of(
-        &paths,
-        message,
-        format!("Open UDP {ports} between these hosts, in both directions. Behind a NAT, run `swarm reconnect --data-path-addr PUBLIC_IP`"),
-    )
+/// Returns one finding for the `failed` paths of a transport with the same likely cause.
+pub(super) fn describe_failed(transport: Transport, failed: &NamedPaths) -> Vec<Finding> {
+    let describe = |ends_behind_nat| {
+        let paths =
+            Vec::from_iter(failed.iter().filter(|(path, _)| (path.transport, path.ends_behind_nat) == (transport, ends_behind_nat)));
+        let ports: BTreeSet<_> =
+            paths.iter().flat_map(|(path, _)| [path.local.port().to_string(), path.remote.port().to_string()]).collect();
+        let ports = Vec::from_iter(ports).join(" and ");
+        let cause = ["", ", and one side is behind a NAT", ", because both sides are behind a NAT"][ends_behind_nat];
+        let message = format!("{} cannot reach {} on UDP {ports}{cause}", transport.networks(), name_nodes(&paths));
+        let forward = format!("forward UDP {ports} to a host and run `swarm reconnect --data-path-addr PUBLIC_IP` there");
+        let advice = match (ends_behind_nat, transport) {
+            (1.., Transport::Vxlan) => format!("Run `swarm update --encrypt=on`, which crosses the NAT of one side, or {forward}"),
+            (2, Transport::Wireguard) if paths.first()?.0.tunnel_peer.is_some() => {
+                let advice = format!("Nodes do not relay. Place tasks that need each other elsewhere, or {forward}");
+                return Some(Finding::warning(transport.check(), message, advice));
+            }
+            _ => format!("Open UDP {ports} between these hosts, in both directions. Behind a NAT, {forward}"),
+        };
+        finding_of(&paths, message, advice)
+    };
+    (0..=2).filter_map(describe).collect()
+}
+
+/// Drops the WireGuard paths whose failure says nothing: only a running tunnel crosses a NAT that also stops VXLAN.
+pub(super) fn drop_untestable(incomplete: &mut NamedPaths, sizes: &ReplySizes) {
+    let is_cut = |path: &&PeerPath| path.transport == Transport::Vxlan && path.ends_behind_nat > 0 && !sizes.contains_key(path);
+    let beyond_nat = BTreeSet::from_iter(incomplete.keys().filter(is_cut).map(|path| path.node));
+    incomplete.retain(|path, _| path.transport == Transport::Vxlan || !beyond_nat.contains(&path.node));
 }
 
 /// `incomplete` has the paths to connected nodes that did not carry a packet of `packet_bytes`.
 pub(super) fn check_transport(transport: Transport, packet_bytes: u16, incomplete: &NamedPaths, sizes: &ReplySizes) -> Vec<Finding> {
     let of_transport = incomplete.clone().into_iter().filter(|(path, _)| path.transport == transport);
     let (narrow, failed): (NamedPaths, NamedPaths) = of_transport.partition(|(path, _)| sizes.contains_key(path));
-    let mut findings = Vec::from_iter(describe_failed(transport, &failed));
+    let mut findings = describe_failed(transport, &failed);
     if let Some(passed) = narrow.keys().filter_map(|path| sizes.get(path)).min() {
         let paths = Vec::from_iter(&narrow);
         let message = format!("packets of {passed} bytes reach {}, but packets of {packet_bytes} bytes do not", name_nodes(&paths));
-        findings.extend(finding_of(
-            &paths,
-            message,
-            format!("Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}"),
-        ));
+        if *passed >= PATH_MTU_MIN {
+            findings.push(Finding::ok(transport.check(), format!("{message}; the networks adapt to that")));
+        } else {
+            let advice = format!("Lower the MTU of the interface, or create the networks with --opt {OPTION_MTU}={passed}");
+            findings.extend(finding_of(&paths, message, advice));
+        }
     }
     if findings.is_empty() {
         let count = sizes.keys().filter(|path| path.transport == transport).count();

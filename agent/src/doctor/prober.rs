@@ -10,7 +10,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
-use swarm_dataplane::{Probe, ProbeReceiver};
+use swarm_dataplane::{Prefix, Probe, ProbeReceiver, TunnelPinger};
 use swarm_protocol::NetworkView;
 use swarm_types::{Backoff, NodeId};
 use tokio::{
@@ -31,14 +31,15 @@ const REPLIES_QUEUED_MAX: usize = 256;
 const OPEN_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 pub(super) struct Prober {
+    prefix: Prefix,
     /// Derives an unpredictable id from a path. The id is constant, so a late reply still counts.
     ids: RandomState,
     replies_tx: broadcast::Sender<Probe>,
 }
 
 impl Prober {
-    pub(super) fn new() -> Self {
-        Self { ids: RandomState::new(), replies_tx: broadcast::Sender::new(REPLIES_QUEUED_MAX) }
+    pub(super) fn new(prefix: Prefix) -> Self {
+        Self { prefix, ids: RandomState::new(), replies_tx: broadcast::Sender::new(REPLIES_QUEUED_MAX) }
     }
 
     /// Receives the probes of one address family until it is dropped.
@@ -80,23 +81,32 @@ impl Prober {
         // The order of a hash map differs between nodes, so they do not all probe the same node at once.
         let mut pending: HashMap<_, _> = paths.iter().map(|entry| (self.ids.hash_one(entry.0), *entry)).collect();
         let mut sizes = ReplySizes::new();
+        let mut pinger = None;
         for attempt in 0..attempts {
+            // The tunnel of a new node may start between two attempts.
+            if pinger.is_none() && paths.iter().any(|(path, _)| path.tunnel_peer.is_some()) {
+                pinger = TunnelPinger::open(self.prefix).inspect_err(|error| tracing::debug!(%error, "could not probe in the tunnel")).ok();
+            }
             let requests: Vec<_> =
                 pending.iter().map(|(id, (path, bytes))| (*id, *path, probe_sizes(attempt, sizes.get(path).copied(), *bytes))).collect();
             let collect = async {
                 while !pending.is_empty() {
-                    if let Ok(reply) = replies_rx.recv().await
-                        && let Some(&(path, bytes)) = pending.get(&reply.id)
+                    let reply = match &pinger {
+                        Some(pinger) => pinger.receive().await.ok(),
+                        None => replies_rx.recv().await.ok().map(|reply| (reply.id, reply.packet_bytes)),
+                    };
+                    if let Some((id, passed)) = reply
+                        && let Some(&(path, bytes)) = pending.get(&id)
                     {
                         let largest = sizes.entry(path).or_default();
-                        *largest = reply.packet_bytes.max(*largest);
+                        *largest = passed.max(*largest);
                         if *largest >= bytes {
-                            pending.remove(&reply.id);
+                            pending.remove(&id);
                         }
                     }
                 }
             };
-            if tokio::join!(send_requests(&requests), timeout(interval, collect)).1.is_ok() {
+            if tokio::join!(send_requests(&requests, pinger.as_ref()), timeout(interval, collect)).1.is_ok() {
                 break;
             }
         }
@@ -114,10 +124,18 @@ fn probe_sizes(attempt: u32, passed: Option<u16>, full: u16) -> Vec<u16> {
     smaller.iter().copied().filter(|bytes| Some(*bytes) > passed && *bytes < full).chain([full]).collect()
 }
 
-async fn send_requests(requests: &[(u64, PeerPath, Vec<u16>)]) {
+async fn send_requests(requests: &[(u64, PeerPath, Vec<u16>)], pinger: Option<&TunnelPinger>) {
     for (index, (id, path, sizes)) in requests.iter().enumerate() {
         for &packet_bytes in sizes {
-            send(Probe { node: path.node, id: *id, packet_bytes, reply_port: Some(path.local.port()) }, path.local.ip(), path.remote);
+            let Some(peer) = path.tunnel_peer else {
+                send(Probe { node: path.node, id: *id, packet_bytes, reply_port: Some(path.local.port()) }, path.local.ip(), path.remote);
+                continue;
+            };
+            if let Some(pinger) = pinger
+                && let Err(error) = pinger.send(peer, *id, packet_bytes).await
+            {
+                tracing::debug!(%error, to = %path.remote, "could not send a probe");
+            }
         }
         if index % BURST_PATHS == BURST_PATHS - 1 {
             sleep(BURST_PAUSE).await;
@@ -155,7 +173,7 @@ mod tests {
         let id = |n: u8| NodeId::from_random([n; 16]);
         let node = |n: u8| {
             let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_820 + u16::from(n) });
-            (id(n), DataPathNode { node: id(n), runs_proxy: false, index: n.into(), vtep: [192, 0, 2, n].into(), tunnel })
+            (id(n), DataPathNode { tunnel, ..DataPathNode::new(id(n), n.into(), [192, 0, 2, n].into()) })
         };
         let view = NetworkView { nodes: std::sync::Arc::new([node(1), node(2)].into()), ..NetworkView::default() };
         let replies = |(from, to, port, reply_port): (u8, u8, u16, u16)| {

@@ -22,7 +22,7 @@ pub(crate) struct AvoidedPeer {
 
 impl AvoidedPeers {
     pub(super) fn new(view: &NetworkView, paths: &AvoidedPaths) -> Self {
-        let candidates = view.nodes.values().flat_map(|peer| [(*peer, false), (*peer, true)]);
+        let candidates = view.nodes.values().flat_map(|peer| [(*peer, peer.encrypts_all), (*peer, true)]);
         let avoided = candidates.filter_map(|(peer, is_encrypted)| {
             let reachability = *paths.get(&DataPath { node: index(&peer)?, is_encrypted })?;
             Some(((peer.node, is_encrypted), AvoidedPeer { peer, is_encrypted, reachability }))
@@ -40,7 +40,8 @@ impl AvoidedPeers {
     }
 
     pub(super) fn reachability(&self, node: NodeId, is_encrypted: bool) -> Reachability {
-        self.0.get(&(node, is_encrypted)).map(|avoided| avoided.reachability).unwrap_or_default()
+        let through_tunnel = || self.0.get(&(node, true)).filter(|avoided| avoided.peer.encrypts_all);
+        self.0.get(&(node, is_encrypted)).or_else(through_tunnel).map(|avoided| avoided.reachability).unwrap_or_default()
     }
 
     /// Returns the tasks whose service has a better one.
@@ -58,21 +59,22 @@ impl AvoidedPeers {
 
 /// Returns the nodes with a task on a network of this node. Tasks that are out of service count, because tracked flows may lead to them.
 pub(super) fn probe_targets(view: &NetworkView) -> BTreeMap<DataPath, ProbeTarget> {
+    let encrypts_all = view.encrypts_all();
     // By path and network: whether the node has a task in service there.
     let mut shared = BTreeMap::<(NodeId, bool), BTreeMap<&str, bool>>::new();
     let mut add = |path, network, in_service| *shared.entry(path).or_default().entry(network).or_default() |= in_service;
     for (id, table) in &view.tables {
         for endpoint in table.endpoints.values() {
-            add((endpoint.node, table.network.encrypted), id.as_str(), endpoint.in_service);
+            add((endpoint.node, encrypts_all || table.network.encrypted), id.as_str(), endpoint.in_service);
         }
     }
     for task in view.proxy.tasks.values() {
-        add((task.node, task.is_encrypted), transit_id(task.is_encrypted), task.readiness == Readiness::InService);
+        add((task.node, encrypts_all || task.is_encrypted), transit_id(task.is_encrypted), task.readiness == Readiness::InService);
     }
     let ingress = view.tables.values().map(|table| &table.network).find(|network| network.ingress);
     let targets = shared.into_iter().filter_map(|((node, is_encrypted), networks)| {
         // Every node has the ingress network. It may lack the network of a task that is not in service.
-        let ingress = ingress.filter(|ingress| ingress.encrypted == is_encrypted).map(|ingress| ingress.id.as_str());
+        let ingress = ingress.filter(|ingress| encrypts_all || ingress.encrypted == is_encrypted).map(|ingress| ingress.id.as_str());
         let mut others = Vec::from_iter(networks.keys().copied().filter(|id| Some(*id) != ingress));
         others.sort_by_key(|id| !networks[id]);
         let has_backends = networks.values().any(|in_service| *in_service);
@@ -93,7 +95,7 @@ mod tests {
         let mut view = NetworkView::default();
         for (number, &(index, service, is_encrypted)) in (1..).zip(tasks) {
             let node = NodeId::from_random([index; 16]);
-            let peer = DataPathNode { node, index: index.into(), vtep: [192, 0, 2, index].into(), tunnel: None, runs_proxy: true };
+            let peer = DataPathNode { runs_proxy: true, ..DataPathNode::new(node, index.into(), [192, 0, 2, index].into()) };
             Arc::make_mut(&mut view.nodes).insert(node, peer);
             let task = RoutedTask {
                 service: ServiceId::from_random([service; 16]),

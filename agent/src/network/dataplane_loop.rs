@@ -1,6 +1,6 @@
 //! Decides when to reconcile the kernel with the [`NetworkConfig`], and serializes all dataplane operations on a blocking thread.
 //!
-//! A change of the config or of the avoided nodes ([`PeerMonitor`]) triggers an incremental pass over the changed and the encrypted networks
+//! A change of the config or of the avoided nodes ([`PeerMonitor`]) triggers an incremental pass over the changed networks
 //! ([`Dataplane::update`]). A full pass ([`Dataplane::ensure`]) runs:
 //! - every 15 s;
 //! - immediately when the kernel reports an external change ([`KernelWatch`]);
@@ -57,6 +57,8 @@ pub struct NetworkStatus {
     pub present: BTreeSet<String>,
     /// The networks that this node cannot provide, by id, with the reason.
     pub refused: BTreeMap<String, String>,
+    /// Why the encrypted networks have no tunnel.
+    pub tunnel_error: Option<String>,
     /// Failures after which traffic may still reach a task that is out of service.
     pub errors: Vec<String>,
     /// Resources that are unavailable on this host. They misdirect no traffic.
@@ -120,6 +122,8 @@ pub(super) struct DataplaneLoop {
     pub(super) reconciled_tx: watch::Sender<NetworkConfig>,
     /// The addresses of this node that an interface has or had. Each pass reads them.
     pub(super) once_local_tx: watch::Sender<BTreeSet<IpAddr>>,
+    /// The lowest MTU towards another node, if it is below that of the interface.
+    pub(super) path_mtu_tx: watch::Sender<Option<u16>>,
     dns: Arc<DnsService>,
     tunnel: TunnelSettings,
     /// The links that were created and not removed, oldest first. The driver's state also has those whose requests are still queued.
@@ -158,6 +162,7 @@ impl DataplaneLoop {
             applied_generation,
             reconciled_tx: watch::Sender::default(),
             once_local_tx: watch::Sender::default(),
+            path_mtu_tx: watch::Sender::default(),
             dns,
             tunnel,
             links: Vec::new(),
@@ -175,6 +180,7 @@ impl DataplaneLoop {
 
     /// Runs until a channel closes, and leaves the kernel state in place.
     pub(super) async fn run(mut self) {
+        let mut path_mtu_rx = self.path_mtu_tx.subscribe();
         let mut poll_timer = interval(POLL_INTERVAL);
         poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -195,6 +201,7 @@ impl DataplaneLoop {
                         self.apply_change().await;
                     }
                 }
+                Ok(()) = path_mtu_rx.changed() => self.apply_change().await,
                 request = self.requests.recv() => match request {
                     Some(request) => self.serve(request).await,
                     None => return,
@@ -337,12 +344,13 @@ impl DataplaneLoop {
         let watch = Arc::clone(&self.watch);
         let monitor = Arc::clone(&self.monitor);
         let once_local = self.once_local_tx.borrow().clone();
+        let path_mtu = *self.path_mtu_tx.borrow();
         let result = self.blocking(move |dataplane| {
             // Listen first: after an agent restart the networks already exist, and their tasks are waiting for DNS.
             for problem in dns.listen(&member.view) {
                 tracing::debug!(problem, "cannot serve DNS yet");
             }
-            let plan = plan_pass(&member, &tunnel, &once_local, &avoided);
+            let plan = plan_pass(&member, &tunnel, &once_local, path_mtu, &avoided);
             let result = plan.map(|plan| apply_plan(dataplane, plan, scope, &dns, &member, &mut lock(&monitor)));
             let networks: Vec<_> = member.view.tables.keys().map(ToString::to_string).collect();
             if let Err(error) = lock(&watch).set_networks(networks.iter().map(String::as_str).chain([false, true].map(transit_id))) {
@@ -360,7 +368,8 @@ impl DataplaneLoop {
                 }
                 let succeeded = report.errors.is_empty();
                 status.generation = generation;
-                status.refused = refused(&plan, &report);
+                status.tunnel_error = report.tunnel_error.or_else(|| plan.key_error.clone());
+                status.refused = refused(&plan, status.tunnel_error.as_ref());
                 status.present = plan.desired.networks.keys().cloned().collect();
                 status.errors = report.errors;
                 status.warnings =
@@ -499,9 +508,9 @@ impl TunnelSettings {
 }
 
 /// Returns the networks that the plan refused, plus the encrypted ones if there is no tunnel.
-fn refused(plan: &Plan, report: &Report) -> BTreeMap<String, String> {
+fn refused(plan: &Plan, tunnel_error: Option<&String>) -> BTreeMap<String, String> {
     let mut refused = plan.refused.clone();
-    if let Some(reason) = report.tunnel_error.as_ref().or(plan.key_error.as_ref()) {
+    if let Some(reason) = tunnel_error {
         let encrypted = plan.desired.networks.iter().filter(|(_, network)| network.encrypted);
         refused.extend(encrypted.map(|(id, _)| (id.clone(), reason.clone())));
     }
@@ -525,13 +534,13 @@ fn plan_pass(
     member: &MemberConfig,
     tunnel: &TunnelSettings,
     once_local: &BTreeSet<IpAddr>,
+    path_mtu: Option<u16>,
     avoided: &AvoidedPaths,
 ) -> Result<Plan, PassError> {
     let (_, address) = data_path_identity(member.node, &member.view)?;
     let underlay = observe_underlay(address, &member.view, once_local)?.unwrap_or(Underlay { address, mtu: MTU_DEFAULT });
     let tunnel = if needs_tunnel(&member.view) { tunnel.load() } else { Err(String::new()) };
-    let mut plan = plan(member.node, &member.view, underlay.mtu, tunnel)?;
-    plan.desired.vtep = underlay.address;
+    let mut plan = plan(member.node, &member.view, underlay, path_mtu, tunnel)?;
     plan.desired.avoid(avoided);
     Ok(plan)
 }

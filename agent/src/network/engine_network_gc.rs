@@ -49,6 +49,8 @@ pub trait EngineNetworks: Send + Sync + 'static {
 pub struct ObservedNetworks {
     pub networks: Vec<ObservedNetwork>,
     pub endpoints: BTreeSet<String>,
+    /// The ids of the bridges that the agent has created for IPv6. They stay until the node leaves.
+    pub egress_bridges: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,6 +157,13 @@ impl EngineNetworkGc {
                     is_settled = false;
                     tracing::debug!(network = engine_network.id, error = %chain(&error), "a network is not needed and still in use");
                 }
+            }
+        }
+        let is_member = || !matches!(*self.config.borrow(), NetworkConfig::NoCluster);
+        for bridge in &observed.egress_bridges {
+            if let Err(error) = self.engine.remove_network(bridge, &is_member, false).await {
+                is_settled = false;
+                tracing::debug!(bridge, error = %chain(&error), "a bridge is not needed and still in use");
             }
         }
         if remaining == 0
@@ -271,7 +280,7 @@ mod tests {
         let network = NetworkId::from_random([1; 16]);
         let engine_network = ObservedNetwork { id: "n".into(), network: Some(network), is_node_local: false };
         let engine = Arc::new(ScriptedNetworks(
-            Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into() }),
+            Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into(), egress_bridges: vec![] }),
             Mutex::default(),
         ));
         let (config, config_rx) = watch::channel(NetworkConfig::Unknown);

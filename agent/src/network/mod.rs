@@ -104,6 +104,8 @@ pub struct Networks {
     pub(crate) peers_rx: watch::Receiver<PeerStatus>,
     /// See [`host_network::observe_underlay`].
     pub(crate) once_local_tx: watch::Sender<std::collections::BTreeSet<std::net::IpAddr>>,
+    pub(crate) path_mtu_tx: watch::Sender<Option<u16>>,
+    pub(crate) egress: host_network::Ipv6Egress,
     pub(crate) proxy: ProxyHandle,
     pub(crate) isolation: TaskIsolation,
     cleanup: watch::Receiver<CleanupState>,
@@ -234,6 +236,8 @@ impl Networks {
             status: status_rx,
             peers_rx: loops.dataplane_loop.peers_rx.clone(),
             once_local_tx: loops.dataplane_loop.once_local_tx.clone(),
+            path_mtu_tx: loops.dataplane_loop.path_mtu_tx.clone(),
+            egress: host_network::Ipv6Egress::restore(state_dir),
             proxy: loops.proxy_loop.handle(),
             isolation,
             cleanup: cleanup_rx,
@@ -262,6 +266,16 @@ impl Networks {
         let key =
             self.tunnel.key.ensure().inspect_err(|error| tracing::error!(%error, "this host has no key for encrypted networks")).ok()?;
         Some(TunnelEndpoint { public_key: key.public(), port: self.tunnel.port })
+    }
+
+    /// Returns the UDP port of the tunnel if that runs or could start, and otherwise the reason.
+    pub(crate) async fn check_tunnel(&self) -> Result<u16, String> {
+        let prefix = self.prefix;
+        let port = self.tunnel.port;
+        crate::blocking::run_blocking(move || swarm_dataplane::check_tunnel_support(prefix, port))
+            .await
+            .map_err(|error| crate::chain(&error))?;
+        self.status.borrow().tunnel_error.clone().map_or(Ok(port), Err)
     }
 
     /// The newest generation that DNS, the load balancers and the proxy reflect. Errors keep it from advancing; warnings do not.

@@ -1,31 +1,23 @@
 //! Translates the managers' [`NetworkView`] into the desired kernel state of this node. Does no I/O.
 
+mod mtu;
 mod transit;
 
 pub(crate) use transit::transit_peers;
 
+use mtu::MtuLimits;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
 };
 use swarm_dataplane::{
-    DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TransitRole, TunnelConfig, TunnelPeer,
+    DesiredState, Mesh, Network, Peer, PrivateKey, Protocol, PublishedPort, Subnet, TransitRole, TunnelConfig, TunnelPeer, Underlay,
 };
 use swarm_protocol::{DataPathNode, NetworkTable, NetworkView};
-use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortHandover, PortProtocol, ServiceId};
+use swarm_types::{NodeId, OPTION_PRESERVE_CLIENT_IP, PortConfig, PortHandover, PortProtocol, ServiceId, is_public_address};
 
 /// The default UDP port of VXLAN.
 const DATA_PATH_PORT: u16 = 4789;
-/// VXLAN overhead: the IPv4, UDP, VXLAN and Ethernet headers.
-const VXLAN_BYTES: u32 = 50;
-/// The extra length of an IPv6 header.
-const IPV6_BYTES: u32 = 20;
-/// WireGuard overhead: the IPv6, UDP and WireGuard headers and the authentication tag.
-const TUNNEL_BYTES: u32 = 80;
-/// The minimum MTU of IPv4.
-const MTU_MIN: u32 = 68;
-/// The kernel disables IPv6 on devices with a smaller MTU.
-const MTU_MIN_IPV6: u32 = 1280;
 
 // The reserved VNIs must not collide with the VNI of a network.
 const _: () = assert!(swarm_dataplane::MESH_VNI > swarm_dataplane::TRANSIT_VNI && swarm_dataplane::TRANSIT_VNI > swarm_types::VXLAN_ID_MAX);
@@ -65,12 +57,21 @@ pub(crate) fn vxlan_port(view: &NetworkView) -> u16 {
 }
 
 pub(super) fn needs_tunnel(view: &NetworkView) -> bool {
-    view.tables.values().any(|table| table.network.encrypted) || view.proxy.tasks.values().any(|task| task.is_encrypted)
+    view.encrypts_all()
+        || view.tables.values().any(|table| table.network.encrypted)
+        || view.proxy.tasks.values().any(|task| task.is_encrypted)
 }
 
-/// Plans the kernel state of `node`. `underlay_mtu` is the MTU towards the other nodes.
-pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: Result<LocalTunnel, String>) -> Result<Plan, PlanError> {
+/// Plans the kernel state of `node`. `path_mtu` is set if the path to some node is narrower than the interface.
+pub(super) fn plan(
+    node: NodeId,
+    view: &NetworkView,
+    underlay: Underlay,
+    path_mtu: Option<u16>,
+    tunnel: Result<LocalTunnel, String>,
+) -> Result<Plan, PlanError> {
     let (own, vtep) = data_path_identity(node, view)?;
+    let limits = MtuLimits { vtep, interface_mtu: underlay.mtu, path_mtu, encrypts_all: view.encrypts_all() };
     let peers = view.nodes.values().filter(|peer| peer.node != node);
     // Another agent on this host is unreachable, because its packets would arrive at this agent.
     let is_reachable = |peer: &&DataPathNode| peer.vtep.is_ipv4() == vtep.is_ipv4() && peer.vtep != vtep;
@@ -82,7 +83,7 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
     let mut mesh = None;
     for (id, table) in &view.tables {
         let backends = backends(table, &unreachable_nodes);
-        match network(node, view, table, &backends, vxlan_mtu(table.network.encrypted, table.network.mtu.unwrap_or(underlay_mtu), vtep)) {
+        match network(node, view, table, &backends, limits) {
             Ok(network) => {
                 if table.network.ingress {
                     let keeps_clients = table.network.options.get(OPTION_PRESERVE_CLIENT_IP).is_none_or(|value| value != "false");
@@ -99,15 +100,26 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
     let data_port = vxlan_port(view);
     let (tunnel, key_error) = match tunnel {
         _ if !needs_tunnel(view) => (None, None),
-        Ok(end) => (Some(tunnel_config(node, view, underlay_mtu, end)), None),
+        Ok(end) => (Some(tunnel_config(node, view, underlay.address, limits.of_tunnel(), end)), None),
         Err(reason) => (None, Some(reason)),
     };
-    let mut desired =
-        DesiredState { node: own, vtep, data_port, nodes, networks, mesh, tunnel, checks_ingress_sources: !view.hosts.is_empty() };
+    let mut desired = DesiredState {
+        node: own,
+        vtep: underlay.address,
+        data_port,
+        nodes,
+        networks,
+        mesh,
+        tunnel,
+        checks_ingress_sources: !view.hosts.is_empty(),
+    };
     for is_encrypted in [false, true] {
-        if let Some(transit) = transit::plan_transit(node, view, is_encrypted, vxlan_mtu(is_encrypted, underlay_mtu, vtep)) {
+        if let Some(transit) = transit::plan_transit(node, view, is_encrypted, limits.of_transit(is_encrypted)) {
             desired.add_transit(transit);
         }
+    }
+    if view.encrypts_all() {
+        desired.encrypt_all();
     }
     let unreachable_warning = (!unreachable.is_empty()).then(|| describe_unreachable(vtep, &unreachable));
     Ok(Plan { desired, refused, key_error, unreachable_warning })
@@ -116,35 +128,31 @@ pub(super) fn plan(node: NodeId, view: &NetworkView, underlay_mtu: u32, tunnel: 
 fn describe_unreachable(own: IpAddr, others: &[&DataPathNode]) -> String {
     let one = others[0].vtep;
     let count = others.len();
+    if one == own && others[0].is_behind_nat {
+        return format!("cluster networks cannot reach node {}, which has the same address {own} behind a NAT", others[0].node);
+    }
     if one == own {
         return format!("cluster networks cannot reach other agents on this host, at {own} ({count} nodes)");
     }
     format!("cluster networks on {own} cannot reach nodes with an address like {one} ({count} nodes): all need IPv4, or all IPv6")
 }
 
-fn vxlan_mtu(is_encrypted: bool, underlay_mtu: u32, vtep: IpAddr) -> u32 {
-    // Addresses inside the tunnel are IPv4. The tunnel's own overhead always assumes IPv6.
-    let overhead = match (is_encrypted, vtep) {
-        (true, _) => VXLAN_BYTES + TUNNEL_BYTES,
-        (false, IpAddr::V4(_)) => VXLAN_BYTES,
-        (false, IpAddr::V6(_)) => VXLAN_BYTES + IPV6_BYTES,
-    };
-    underlay_mtu.saturating_sub(overhead).max(MTU_MIN)
-}
-
 /// Only nodes that share an encrypted network or an encrypted route with this node become WireGuard peers.
-fn tunnel_config(node: NodeId, view: &NetworkView, underlay_mtu: u32, end: LocalTunnel) -> TunnelConfig {
+fn tunnel_config(node: NodeId, view: &NetworkView, local: IpAddr, mtu: u32, end: LocalTunnel) -> TunnelConfig {
     let encrypted = || view.tables.values().filter(|table| table.network.encrypted);
     // Every node forwards published ports over the ingress network, whether or not it runs a task there.
-    let needs_all_nodes = encrypted().any(|table| table.network.ingress);
+    let needs_all_nodes = view.encrypts_all() || encrypted().any(|table| table.network.ingress);
     let mut sharing = transit_peers(node, view, true);
     sharing.extend(encrypted().flat_map(|table| table.endpoints.values().map(|endpoint| endpoint.node)));
     let others = view.nodes.values().filter(|peer| peer.node != node && (needs_all_nodes || sharing.contains(&peer.node)));
+    let is_behind_nat = view.nodes.get(&node).is_some_and(|own| own.is_behind_nat || own.vtep != local);
     let peers = others.filter_map(|peer| {
         let end = peer.tunnel?;
-        Some((index(peer)?, TunnelPeer { public_key: end.public_key, endpoint: SocketAddr::new(peer.vtep, end.port) }))
+        let endpoint = SocketAddr::new(peer.vtep, end.port);
+        // A manager at the same site sees no NAT.
+        let needs_keepalive = is_behind_nat || is_public_address(peer.vtep) && !is_public_address(local);
+        Some((index(peer)?, TunnelPeer { public_key: end.public_key, endpoint, is_behind_nat: peer.is_behind_nat, needs_keepalive }))
     });
-    let mtu = underlay_mtu.saturating_sub(TUNNEL_BYTES).max(MTU_MIN + VXLAN_BYTES);
     TunnelConfig { key: end.key, port: end.port, mtu, peers: peers.collect() }
 }
 
@@ -152,16 +160,14 @@ pub(super) fn index(node: &DataPathNode) -> Option<u16> {
     u16::try_from(node.index).ok().filter(|index| (1..=0x7fff).contains(index))
 }
 
-fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Backends, mtu: u32) -> Result<Network, String> {
+fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Backends, limits: MtuLimits) -> Result<Network, String> {
     let spec = &table.network;
     let name = &spec.name;
     let subnets: Vec<_> = spec.subnets.iter().map(|s| Subnet { range: s.subnet.trunc(), gateway: s.gateway }).collect();
     if !subnets.iter().any(|subnet| subnet.gateway.is_ipv4()) {
         return Err(format!("network {name} has no IPv4 subnet, which this version of Swarm needs"));
     }
-    if mtu < MTU_MIN_IPV6 && subnets.iter().any(|subnet| subnet.gateway.is_ipv6()) {
-        return Err(format!("network {name} has an MTU of {mtu} bytes on this node, and IPv6 needs {MTU_MIN_IPV6}"));
-    }
+    let (mtu, tcp_mtu) = limits.of_network(spec)?;
     let mut local = BTreeSet::new();
     let mut remote = BTreeMap::new();
     for endpoint in table.endpoints.values() {
@@ -182,6 +188,7 @@ fn network(node: NodeId, view: &NetworkView, table: &NetworkTable, backends: &Ba
         vni: spec.vni,
         subnets,
         mtu,
+        tcp_mtu,
         encrypted: spec.encrypted,
         local,
         remote,

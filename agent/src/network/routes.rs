@@ -68,6 +68,7 @@ mod tests {
             vni: 4097,
             subnets: subnets.iter().map(subnet).collect(),
             mtu: 1450,
+            tcp_mtu: None,
             encrypted: false,
             local: BTreeSet::new(),
             transit: Default::default(),

@@ -26,6 +26,9 @@ pub(crate) struct SpecFlags {
     /// Let services have devices, GPUs, privileged mode and namespaces of their hosts ("on", "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) host_access: Option<bool>,
+    /// Encrypt overlay networks, published ports and routes between all hosts ("on", "off") (default "off")
+    #[arg(long, value_name = "string", value_parser = on_or_off)]
+    pub(crate) encrypt: Option<bool>,
     /// Let nodes fetch missing images from each other; with "on" the tags of workers count too ("on", "managers", "off") (default "managers")
     #[arg(long, value_name = "string", value_parser = image_sharing)]
     pub(crate) image_sharing: Option<ImageSharing>,
@@ -78,6 +81,7 @@ impl SpecFlags {
         spec.dispatcher.join_timeout = self.join_timeout.or(spec.dispatcher.join_timeout);
         spec.remote_access = self.remote_access.or(spec.remote_access);
         spec.host_access = self.host_access.or(spec.host_access);
+        spec.encrypt_data_path = self.encrypt.or(spec.encrypt_data_path);
         spec.image_sharing = self.image_sharing.or(spec.image_sharing);
         spec.share_pulled_images = self.share_pulled_images.or(spec.share_pulled_images);
         spec.sticky_volumes = self.sticky_volumes.or(spec.sticky_volumes);
@@ -110,7 +114,7 @@ fn image_sharing(text: &str) -> Result<ImageSharing, &'static str> {
     text.parse().map_err(|_| "expected \"on\", \"managers\" or \"off\"")
 }
 
-pub(super) fn on_or_off(text: &str) -> Result<bool, &'static str> {
+pub(crate) fn on_or_off(text: &str) -> Result<bool, &'static str> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),

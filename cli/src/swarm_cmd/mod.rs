@@ -9,6 +9,8 @@ mod restore;
 mod stored_spec;
 mod unlock;
 
+pub(crate) use flags::on_or_off;
+
 pub(crate) use reconnect::{ReconnectArgs, reconnect};
 pub(crate) use restore::{RestoreArgs, restore};
 
@@ -278,6 +280,10 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
     let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
+    // An older leader ignores the setting.
+    if args.spec.encrypt == Some(true) && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true) {
+        return Err("encryption stays off, because it needs release 0.2 or later on all nodes; upgrade them".into());
+    }
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;

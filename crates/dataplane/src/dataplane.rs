@@ -155,14 +155,14 @@ impl Dataplane {
             report.warnings.extend(isolated.err().map(|error| chain("containers are not isolated from cluster networks", &error)));
         }
         let is_tunnel_unchanged = self.tunnel.is_some() && desired.networks.keys().all(|id| self.has_same_settings(desired, id));
-        self.ensure_tunnel(desired, &mut report);
+        // A new tunnel removes the VXLAN devices of the encrypted networks.
+        let scope = if self.ensure_tunnel(desired, &mut report) { PassScope::Full } else { scope };
         report.end_step("encrypted networks", is_tunnel_unchanged);
         // The routes of a transit network need the links that the other networks create.
         let mut networks = Vec::from_iter(&desired.networks);
         networks.sort_by_key(|(_, network)| matches!(network.transit, TransitRole::Transit(_)));
         for (id, network) in networks {
-            // Encrypted networks are never skipped, because recreating the tunnel removes their VXLAN devices.
-            if scope == PassScope::Incremental && self.is_unchanged(desired, id) && !network.encrypted {
+            if scope == PassScope::Incremental && self.is_unchanged(desired, id) {
                 continue;
             }
             let before = report.problem_counts();
@@ -255,10 +255,7 @@ impl Dataplane {
 
     fn is_mesh_unchanged(&self, desired: &DesiredState) -> bool {
         let is_same_network = desired.mesh.as_ref().is_none_or(|mesh| self.is_unchanged(desired, &mesh.network));
-        // Recreating the tunnel removes the mesh device of an encrypted ingress network.
-        let is_encrypted =
-            desired.mesh.as_ref().and_then(|mesh| desired.networks.get(&mesh.network)).is_some_and(|ingress| ingress.encrypted);
-        self.has_same_mesh(desired) && is_same_network && !is_encrypted && !self.unfinished.contains_key(MESH)
+        self.has_same_mesh(desired) && is_same_network && !self.unfinished.contains_key(MESH)
     }
 
     /// Returns whether the last pass configured the uplink with the same subnets and MTU.
@@ -283,13 +280,16 @@ impl Dataplane {
     }
 
     /// Reconciles the tunnel. Without it, encrypted networks drop their traffic to other nodes.
-    fn ensure_tunnel(&mut self, desired: &DesiredState, report: &mut Report) {
+    /// Returns whether it has failed or has a new namespace.
+    fn ensure_tunnel(&mut self, desired: &DesiredState, report: &mut Report) -> bool {
         let Some(plan) = &desired.tunnel else {
             if let Err(error) = self.stop_tunnel() {
                 report.errors.push(chain("encrypted networks", &error));
             }
-            return;
+            return false;
         };
+        let namespace_id = |tunnel: &Option<Tunnel>| tunnel.as_ref()?.namespace().id().ok();
+        let before = namespace_id(&self.tunnel);
         match Tunnel::ensure(self.prefix, &self.userspace_tunnel, &self.host, self.tunnel.take(), desired, plan, report) {
             Ok(tunnel) => self.tunnel = Some(tunnel),
             Err(error) => {
@@ -298,6 +298,7 @@ impl Dataplane {
                 report.tunnel_error = Some(reason);
             }
         }
+        namespace_id(&self.tunnel) != before
     }
 
     /// Stops the userspace tunnel, if any. A kernel WireGuard device is removed with its namespace.
@@ -348,8 +349,8 @@ impl Dataplane {
                 Err(error) => report.errors.push(chain(&format!("network {id}"), &error)),
             }
         }
-        if network.transit == TransitRole::Target {
-            transit::ensure_link(self.prefix, network, &namespace, report)?;
+        if let TransitRole::Target(transit) = network.transit {
+            transit::ensure_link(self.prefix, transit, network, &namespace, report)?;
         }
         let is_ingress = desired.mesh.as_ref().is_some_and(|mesh| mesh.network == id);
         if is_ingress && created {

@@ -43,7 +43,19 @@ pub struct TunnelConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TunnelPeer {
     pub public_key: [u8; 32],
+    /// The source of the peer's authenticated packets replaces it.
     pub endpoint: SocketAddr,
+    /// `endpoint` is probably private, so a restarted agent keeps the one that the kernel has learned.
+    pub is_behind_nat: bool,
+    /// Holds this node's NAT open for the peer.
+    pub needs_keepalive: bool,
+}
+
+impl TunnelPeer {
+    /// Linux forgets a UDP flow after 30 s at the earliest.
+    pub(crate) fn keepalive_seconds(&self) -> Option<u16> {
+        self.needs_keepalive.then_some(25)
+    }
 }
 
 /// Another node.
@@ -59,6 +71,8 @@ pub struct Network {
     /// Contains at least one IPv4 subnet.
     pub subnets: Vec<Subnet>,
     pub mtu: u32,
+    /// The largest TCP packet that reaches all nodes. Set if running containers may have a higher MTU than that.
+    pub tcp_mtu: Option<u32>,
     /// Packets between nodes use the tunnel or are dropped.
     pub encrypted: bool,
     /// Addresses of the tasks on this node.
@@ -86,8 +100,8 @@ pub enum StaleFlows {
 pub enum TransitRole {
     #[default]
     None,
-    /// The network has routed tasks on this node.
-    Target,
+    /// The network has routed tasks on this node, and a link to the transit network with this id.
+    Target(&'static str),
     /// The network is a transit network, and leads to these tasks on this node.
     Transit(BTreeMap<Ipv4Addr, TransitTarget>),
 }

@@ -47,9 +47,11 @@ pub use devices::veth::{ContainerInterface, TaskAddresses, rename_container_link
 pub use devices::vxlan::MESH_VNI;
 pub use error::Error;
 pub use features::KernelFeatures;
+pub use mesh::keep_router_advertisements;
 pub use names::{Prefix, task_mac};
 pub use netfilter::docker_rules::{VniRule, observe_vni_rules};
 pub use netfilter::firewall::observe_blocked_bridges;
+pub use netfilter::ipv6_egress::{EgressBridge, HostEgress};
 pub use netfilter::port_counters::PortCounters;
 pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
 pub use private_key::PrivateKey;
@@ -57,5 +59,5 @@ pub use probe::{Probe, ProbeReceiver};
 pub use reachability::{AvoidedPaths, DataPath, PeerMonitor, PeerStatus, ProbeTarget, Reachability, most_reachable};
 pub use report::Report;
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
-pub use tunnel::{UserspaceTunnel, run_userspace_tunnel};
+pub use tunnel::{TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, run_userspace_tunnel};
 pub use watch::KernelWatch;

@@ -17,7 +17,7 @@ use std::path::Path;
 use netlink_packet_route::route::RouteType;
 
 use crate::desired::{DesiredState, Family, Mesh, Network};
-use crate::devices::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6};
+use crate::devices::kernel::{Kernel, Link, VethEnd, ensure_setting, has_ipv6};
 use crate::devices::netns::Netns;
 use crate::devices::routes::{Devices, Key, Value, ensure_entries, route};
 use crate::devices::{desired_entries, mesh_routes};
@@ -50,7 +50,8 @@ pub(crate) fn ensure_uplink(prefix: Prefix, ingress: &Network, namespace: &Netns
         let link = links.get(&name).ok_or_else(|| Error::NoNetwork(name.clone()))?;
         kernel.ensure_group(&name, link, HOST_UPLINK_GROUP, report).await?;
         kernel.ensure_address(link.index, host_end, uplink_bits(Family::V4), report).await?;
-        namespace.enter(|| ensure_far_end(network_end, report))?;
+        raise_mtu(kernel, link, ingress.mtu).await?;
+        namespace.enter(|| ensure_far_end(network_end, ingress.mtu, report))?;
         kernel.ensure_up(&name, link, report).await?;
         route_ingress(kernel, prefix, ingress, network_end, link.index, report).await
     })?;
@@ -84,7 +85,7 @@ pub(crate) fn ensure_uplink_ipv6(prefix: Prefix, ingress: &Network, namespace: &
     Kernel::with_connection(async |kernel| {
         let index = kernel.links().await?.get(&name).map(|link| link.index).ok_or_else(|| Error::NoNetwork(name.clone()))?;
         kernel.ensure_address(index, host_end, uplink_bits(Family::V6), report).await?;
-        namespace.enter(|| ensure_far_end(network_end, report))?;
+        namespace.enter(|| ensure_far_end(network_end, ingress.mtu, report))?;
         route_ingress(kernel, prefix, ingress, network_end, index, report).await?;
         add_loopback_route(kernel, index).await
     })?;
@@ -138,14 +139,23 @@ pub(crate) fn ensure_mesh_device(
     })
 }
 
-/// Enables IPv6 forwarding. The kernel then ignores router advertisements, which may supply the host's default route. Devices that accepted
-/// them therefore get `accept_ra=2`.
 fn ensure_ipv6_forwarding(report: &mut Report) -> Result<(), Error> {
+    if raise_accept_ra(report)? { Ok(()) } else { ensure_setting("ipv6/conf/all/forwarding", "1", report) }
+}
+
+/// Call it before the engine starts a bridge with IPv6. That enables forwarding, which would delete a learned default route.
+pub fn keep_router_advertisements() -> Result<(), Error> {
+    raise_accept_ra(&mut Report::default()).map(drop)
+}
+
+/// A kernel that forwards ignores router advertisements, which may supply the host's default route. Devices that accept them therefore get
+/// `accept_ra=2` first. Returns whether forwarding is on already.
+fn raise_accept_ra(report: &mut Report) -> Result<bool, Error> {
     const ALL: &str = "/proc/sys/net/ipv6/conf";
     let failed = |source| Error::Setting { path: ALL.into(), source };
     let read = |device: &str, name: &str| fs::read_to_string(format!("{ALL}/{device}/{name}")).map(|text| text.trim().to_owned());
     if read("all", "forwarding").map_err(failed)? == "1" {
-        return Ok(());
+        return Ok(true);
     }
     for device in fs::read_dir(ALL).map_err(failed)? {
         let device = device.map_err(failed)?.file_name();
@@ -154,7 +164,7 @@ fn ensure_ipv6_forwarding(report: &mut Report) -> Result<(), Error> {
             ensure_setting(&format!("ipv6/conf/{device}/accept_ra"), "2", report)?;
         }
     }
-    ensure_setting("ipv6/conf/all/forwarding", "1", report)
+    Ok(false)
 }
 
 /// Routes the ingress subnets in the address family of `hop`.
@@ -179,12 +189,18 @@ async fn route_ingress(
     mesh_routes::ensure_rules(kernel, prefix, ingress, Family::of(hop), report).await
 }
 
-fn ensure_far_end(address: IpAddr, report: &mut Report) -> Result<(), Error> {
+/// The uplink never shrinks, because open connections keep their segment size.
+async fn raise_mtu(kernel: &Kernel, link: &Link, mtu: u32) -> Result<(), Error> {
+    if link.mtu < mtu { kernel.set_mtu(link.index, mtu).await } else { Ok(()) }
+}
+
+fn ensure_far_end(address: IpAddr, mtu: u32, report: &mut Report) -> Result<(), Error> {
     Kernel::with_connection(async |kernel| {
         let links = kernel.links().await?;
         let link = links.get(UPLINK).ok_or_else(|| Error::NoNetwork(UPLINK.into()))?;
         kernel.ensure_group(UPLINK, link, UPLINK_GROUP, report).await?;
         kernel.ensure_address(link.index, address, uplink_bits(Family::of(address)), report).await?;
+        raise_mtu(kernel, link, mtu).await?;
         kernel.ensure_up(UPLINK, link, report).await
     })
 }

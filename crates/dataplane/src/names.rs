@@ -13,6 +13,8 @@ pub(crate) const VXLAN: &str = "vx0";
 pub(crate) const UPLINK: &str = "up0";
 /// The link to the transit network, in the namespace of a network with routed tasks.
 pub(crate) const TRANSIT_LINK: &str = "proxy0";
+/// The VNI of the plain transit network while it shares the tunnel with the other. It is never allocated.
+pub(crate) const TUNNELLED_TRANSIT_VNI: u32 = 0;
 /// Device groups. Rules match on the group, because comparing a number is faster than comparing a name.
 pub(crate) const VXLAN_GROUP: u32 = 1;
 pub(crate) const UPLINK_GROUP: u32 = 2;

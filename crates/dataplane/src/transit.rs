@@ -17,7 +17,7 @@ use crate::desired::{DesiredState, Network, Subnet, TransitRole, TransitTarget};
 use crate::devices::kernel::{Kernel, VethEnd};
 use crate::devices::netns::Netns;
 use crate::error::Error;
-use crate::names::{Prefix, TRANSIT_GROUP, TRANSIT_LINK, TRANSIT_RANGE, target_link, transit_address};
+use crate::names::{Prefix, TRANSIT_GROUP, TRANSIT_LINK, TRANSIT_RANGE, TUNNELLED_TRANSIT_VNI, target_link, transit_address};
 use crate::netfilter::conntrack;
 use crate::report::Report;
 
@@ -58,7 +58,7 @@ impl DesiredState {
                 && let Some(subnet) = network.subnet_of(address.into())
             {
                 targets.insert(address, TransitTarget { vni: network.vni, gateway: subnet.gateway, ports });
-                network.transit = TransitRole::Target;
+                network.transit = TransitRole::Target(transit_id(is_encrypted));
             }
         }
         remote.extend(proxies.into_iter().map(|node| (transit_address(node).into(), node)));
@@ -67,6 +67,7 @@ impl DesiredState {
             vni: TRANSIT_VNI,
             subnets: vec![Subnet { range: Ipv4Net::from(own).into(), gateway: own.into() }],
             mtu,
+            tcp_mtu: None,
             encrypted: is_encrypted,
             local: BTreeSet::new(),
             remote,
@@ -76,11 +77,19 @@ impl DesiredState {
         };
         self.networks.insert(transit_id(is_encrypted).to_owned(), network);
     }
+
+    /// Moves all networks into the tunnel. Call it after [`Self::add_transit`]. Each keeps its namespace, and so its connections.
+    pub fn encrypt_all(&mut self) {
+        self.networks.values_mut().for_each(|network| network.encrypted = true);
+        if let Some(transit) = self.networks.get_mut(transit_id(false)) {
+            transit.vni = TUNNELLED_TRANSIT_VNI;
+        }
+    }
 }
 
 /// Creates the veth pair between a target network and its transit network.
-pub(crate) fn ensure_link(prefix: Prefix, network: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
-    let (transit, _) = Netns::ensure(&prefix.namespace(transit_id(network.encrypted)))?;
+pub(crate) fn ensure_link(prefix: Prefix, transit: &str, network: &Network, namespace: &Netns, report: &mut Report) -> Result<(), Error> {
+    let (transit, _) = Netns::ensure(&prefix.namespace(transit))?;
     let far = target_link(network.vni);
     let ends = [(namespace, TRANSIT_LINK), (&transit, far.as_str())];
     if ensure_ends(ends, network.mtu, report)? {
@@ -96,11 +105,15 @@ pub(crate) fn ensure_link(prefix: Prefix, network: &Network, namespace: &Netns, 
     if ensure_ends(ends, network.mtu, &mut Report::default())? { Ok(()) } else { Err(Error::NoNetwork(far)) }
 }
 
-/// Configures both ends of a link. Returns `false` if one is missing or has another MTU.
+/// Configures both ends of a link. Returns `false` if one is missing.
 fn ensure_ends(ends: [(&Netns, &str); 2], mtu: u32, report: &mut Report) -> Result<bool, Error> {
     for (namespace, name) in ends {
         let configure = async |kernel: &Kernel| {
-            let Some(link) = kernel.links().await?.remove(name).filter(|link| link.mtu == mtu) else { return Ok(false) };
+            let Some(link) = kernel.links().await?.remove(name) else { return Ok(false) };
+            if link.mtu != mtu {
+                kernel.set_mtu(link.index, mtu).await?;
+                report.record_replacement(format_args!("the MTU of device {name}"));
+            }
             kernel.ensure_group(name, &link, TRANSIT_GROUP, report).await?;
             kernel.ensure_up(name, &link, report).await.map(|()| true)
         };

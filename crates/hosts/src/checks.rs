@@ -31,6 +31,8 @@ pub struct CheckOptions {
     pub package: Option<PathBuf>,
     pub manager_port: u16,
     pub data_path_port: u16,
+    /// The hosts then need only the port of WireGuard, and a worker may be behind a NAT.
+    pub is_encrypted: bool,
     /// The managers that run already.
     pub managers: Vec<SocketAddr>,
     /// Accepts a dockerd in swarm mode.
@@ -44,6 +46,7 @@ impl Default for CheckOptions {
             package: None,
             manager_port: MANAGER_PORT,
             data_path_port: DATA_PATH_PORT,
+            is_encrypted: false,
             managers: Vec::new(),
             beside_docker_swarm: false,
             skip_ports: false,
@@ -119,7 +122,15 @@ async fn check_ports(hosts: &[&CheckedHost], options: &CheckOptions) -> Result<(
     let mut errors = Vec::new();
     let mut targets: Vec<Port> = options.managers.iter().copied().map(Port::Tcp).collect();
     for (host, busy) in hosts.iter().zip(&busy) {
-        targets.extend(host.new_ports(options).into_iter().filter(|port| !busy.contains(port)));
+        // The tunnel also works if only the worker can open it. The final `swarm doctor` names the pairs that cannot meet.
+        if !options.is_encrypted || host.candidate.role == Role::Manager {
+            targets.extend(host.new_ports(options).into_iter().filter(|port| !busy.contains(port)));
+        }
+        // An agent that runs may have another port.
+        if options.is_encrypted && host.package.is_some() && busy.iter().any(|port| matches!(port, Port::Udp(_))) {
+            let advice = "install its agent with another --encrypted-port, or create a swarm with --encrypt=off";
+            errors.push(host.candidate.host.error(format!("another program uses UDP port {WIREGUARD_PORT}; {advice}")));
+        }
         let is_in_docker_swarm =
             !options.beside_docker_swarm && host.candidate.facts.engine.as_ref().is_some_and(|engine| engine.is_in_swarm);
         if busy.iter().any(|port| matches!(port, Port::Tcp(_))) && !is_in_docker_swarm {
@@ -194,6 +205,7 @@ impl CheckedHost {
     fn new_ports(&self, options: &CheckOptions) -> Vec<Port> {
         let at = |port| SocketAddr::new(self.candidate.address, port);
         let manager = (self.candidate.role == Role::Manager).then(|| Port::Tcp(at(options.manager_port)));
-        manager.into_iter().chain([options.data_path_port, WIREGUARD_PORT].map(at).map(Port::Udp)).filter(|_| self.is_new()).collect()
+        let udp = (!options.is_encrypted).then_some(options.data_path_port).into_iter().chain([WIREGUARD_PORT]);
+        manager.into_iter().chain(udp.map(at).map(Port::Udp)).filter(|_| self.is_new()).collect()
     }
 }

@@ -26,8 +26,9 @@ pub(crate) struct DaemonInfo {
 }
 
 /// Returns the id of the new node.
-pub async fn init_swarm(host: &Host, address: IpAddr) -> Result<NodeId, HostError> {
-    let request = InitRequest { listen_addr: listen_addr(address), advertise_addr: advertise_addr(address), ..InitRequest::default() };
+pub async fn init_swarm(host: &Host, address: IpAddr, is_encrypted: bool) -> Result<NodeId, HostError> {
+    let mut request = InitRequest { listen_addr: listen_addr(address), advertise_addr: advertise_addr(address), ..InitRequest::default() };
+    request.spec.encrypt_data_path = is_encrypted.then_some(true);
     enter_swarm(host, "/swarm/init", &request).await.map_err(|error| host.error(format!("could not create the swarm: {error}")))
 }
 

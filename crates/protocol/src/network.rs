@@ -143,6 +143,19 @@ pub struct DataPathNode {
     /// Whether the node should run the reverse proxy.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub runs_proxy: bool,
+    /// Whether all networks use WireGuard. It is the same for all nodes.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub encrypts_all: bool,
+    /// The host has `vtep`, but its session comes from the address of a router. Nodes at other sites cannot contact it first.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_behind_nat: bool,
+}
+
+impl DataPathNode {
+    #[must_use]
+    pub fn new(node: NodeId, index: u32, vtep: IpAddr) -> Self {
+        Self { node, index, vtep, tunnel: None, runs_proxy: false, encrypts_all: false, is_behind_nat: false }
+    }
 }
 
 /// Changes to the networks of a node. Lists without `_removed` contain new and modified objects.
@@ -231,6 +244,12 @@ pub struct ChangedNetworks {
 }
 
 impl NetworkView {
+    /// Whether the networks without `--opt encrypted` use WireGuard too.
+    #[must_use]
+    pub fn encrypts_all(&self) -> bool {
+        self.nodes.values().next().is_some_and(|node| node.encrypts_all)
+    }
+
     #[must_use]
     pub fn runs_proxy(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.runs_proxy)

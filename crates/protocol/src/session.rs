@@ -9,7 +9,9 @@ use swarm_types::{
 };
 
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
-pub const PROTOCOL_VERSION: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 2;
+/// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and would send plain text.
+pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
 
 /// Whether a manager accepts a session of this version. Adjacent versions are compatible, because the newer side adapts to the older one.
 #[must_use]

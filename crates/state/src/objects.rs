@@ -124,6 +124,7 @@ impl Cluster {
     #[must_use]
     pub fn new(api: Swarm, ca_key: String) -> Self {
         Self {
+            min_release: api.spec.newest_setting().map(|(_, release)| release),
             api,
             spec_version: Version::default(),
             ca_key,
@@ -137,7 +138,6 @@ impl Cluster {
             superseded_by: None,
             restored_at: None,
             backed_up_at: None,
-            min_release: None,
             route_ca: None,
             acme_account: None,
             user_ca: None,

@@ -16,6 +16,8 @@ pub enum Feature {
     Table(Table),
     /// The name of a label of a service.
     Label(String),
+    /// The flag of a setting of the cluster.
+    Setting(&'static str),
 }
 
 /// This build must not use the state, because it would ignore or drop a part of it.
@@ -47,8 +49,19 @@ impl Requirement {
                 (!is_stored).then(|| Self { release, feature: Feature::Label(name.clone()) })
             })
         });
+        // A new cluster has one manager, which sets the minimum itself.
+        let settings = batch.changes.iter().filter_map(|change| match change {
+            Change::Put { object: Object::Cluster(cluster), .. } if state.cluster().is_some() => {
+                cluster.api.spec.newest_setting().map(|(flag, release)| Self { release, feature: Feature::Setting(flag) })
+            }
+            _ => None,
+        });
         let min_release = state.min_release();
-        tables.chain(labels).filter(|requirement| requirement.release > min_release).max_by_key(|requirement| requirement.release)
+        tables
+            .chain(labels)
+            .chain(settings)
+            .filter(|requirement| requirement.release > min_release)
+            .max_by_key(|requirement| requirement.release)
     }
 }
 
@@ -64,6 +77,7 @@ impl fmt::Display for Feature {
         match self {
             Self::Table(table) => write!(f, "the use of {}", format!("{table:?}").to_lowercase()),
             Self::Label(name) => write!(f, "the label {name}"),
+            Self::Setting(flag) => write!(f, "the setting {flag}"),
         }
     }
 }

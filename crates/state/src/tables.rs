@@ -95,6 +95,11 @@ impl State {
         self.cluster().and_then(|cluster| cluster.min_release).unwrap_or(Release::FIRST)
     }
 
+    #[must_use]
+    pub fn encrypts_data_path(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.api.spec.encrypt_data_path == Some(true))
+    }
+
     /// Whether the labels for devices and privileges have an effect.
     #[must_use]
     pub fn has_host_access(&self) -> bool {

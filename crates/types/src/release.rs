@@ -14,6 +14,8 @@ impl Release {
     /// Every manager knows the features of this release, so they need no gate.
     pub const FIRST: Self = Self::new(0, 1);
 
+    pub const V0_2: Self = Self::new(0, 2);
+
     pub const CURRENT: Self =
         match (u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10), u32::from_str_radix(env!("CARGO_PKG_VERSION_MINOR"), 10)) {
             (Ok(major), Ok(minor)) => Self::new(major, minor),

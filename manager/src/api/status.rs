@@ -188,6 +188,8 @@ pub enum ApiError {
          remove the labels or the services, and let their updates complete"
     )]
     HostAccessInUse { setting: &'static str, services: String },
+    #[error("encryption stays off, because it could cut off these nodes:\n{}", obstacles.join("\n"))]
+    EncryptionUnavailable { obstacles: Vec<String> },
     #[error(transparent)]
     Canary(#[from] swarm_planner::CanaryError),
     #[error(transparent)]
@@ -401,6 +403,7 @@ impl ApiError {
             | Self::Autoscale(_)
             | Self::HostAccessOff(_)
             | Self::HostAccessInUse { .. }
+            | Self::EncryptionUnavailable { .. }
             | Self::Canary(_)
             | Self::Policy(_)
             | Self::TooManyItems { .. }

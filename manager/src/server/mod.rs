@@ -41,10 +41,13 @@ use tower::ServiceExt;
 
 /// The bodies of these routes are streams of frames. Their handlers limit the frames and the number of streams.
 const STREAM_PATHS: [&str; 4] = [paths::SESSION, paths::TASK_SOCKET, paths::LOGS, paths::STREAM];
+/// Fits an MTU of 1280 in both directions, because a path between sites may drop larger packets without an error.
+const SEGMENT_BYTES_MAX: u32 = 1220;
 
 /// Binds the port. The error for an occupied port has Docker's wording, which scripts compare.
 pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| match error.kind() {
+    let limit_segments = |listener| socket2::SockRef::from(&listener).set_tcp_mss(SEGMENT_BYTES_MAX).map(|()| listener);
+    TcpListener::bind(address).await.and_then(limit_segments).map_err(|error| match error.kind() {
         ErrorKind::AddrInUse => anyhow!("could not listen on {address}: bind: address already in use"),
         _ => anyhow!("could not listen on {address}: {error}"),
     })

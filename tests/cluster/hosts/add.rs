@@ -54,14 +54,14 @@ PATH=$PWD:$PATH SHELL=/bin/sh script -qefc 'trap "" INT; export CLIENT=$$; exec 
 "#;
 
 pub(super) fn all_problems_are_reported(cluster: &Cluster) -> Result<()> {
-    const RULES: &str = "iptables -A INPUT -p tcp --dport 2377 -j REJECT && iptables -A INPUT -p udp --dport 4789 -j REJECT";
+    const RULES: &str = "iptables -A INPUT -p tcp --dport 2377 -j REJECT && iptables -A INPUT -p udp --dport 51820 -j REJECT";
     cluster.host(2).sh(RULES)?.ok()?;
     cluster.host(4).sh("echo 'ops ALL=(ALL) PASSWD: ALL' >>/etc/sudoers")?.ok()?;
     cluster.host(1).sh(r"printf 'Host stranger\nHostName h3\nGlobalKnownHostsFile /dev/null\nHost *\n' >>/etc/ssh/ssh_config")?.ok()?;
     let output = on_laptop(cluster, "swarm host add ops@h1 ops@h2 root@h1 ops@h4 stranger h3:1")?;
     let blocked = cluster.host(2).ip();
     for problem in [
-        &format!("ops@h1: it cannot reach TCP {blocked}:2377, UDP {blocked}:4789;"),
+        &format!("ops@h1: it cannot reach TCP {blocked}:2377, UDP {blocked}:51820;"),
         "root@h1: it is the same host as ops@h1",
         "ops@h4: cannot become root",
         "stranger: its host key is unknown",
@@ -91,6 +91,8 @@ pub(super) fn three_hosts_form_a_swarm(cluster: &Cluster) -> Result<()> {
         let spec = &cluster.node(number)?["Spec"];
         ensure!(spec["Role"] == "manager" && spec["Labels"] == json!({"zone": "a", "swarm.ssh": format!("ops@h{number}")}), "{spec}");
     }
+    ensure!(on_laptop(cluster, "swarm --context swarm doctor --all")?.stdout.contains("all traffic between the hosts is encrypted"));
+    on_laptop(cluster, "swarm host add --encrypt=off ops@h1")?.fails_with("--encrypt applies only to a new swarm")?;
     // Older docker clients refuse the path of a socket in an ssh address.
     for client in [DockerRelease::Newest.client()?.display().to_string(), "swarm".into()] {
         let nodes = on_laptop(cluster, &format!("{client} --context swarm node ls --quiet"))?.lines()?;

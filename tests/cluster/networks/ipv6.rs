@@ -10,7 +10,7 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{
     LONG_TIMEOUT, TIMEOUT, create_service,
     networks::{Endpoint, get_from, normalize_address, task_endpoints},
-    services::{remove, swarm_stdout},
+    services::{create, remove, swarm_stdout},
     text_at,
 };
 
@@ -28,11 +28,13 @@ const CHECKS: &[Check<Cluster>] = &[
     ("forward and reverse DNS work", names_resolve),
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("tasks of another network are not reached", networks_are_isolated),
+    ("tasks without a published port reach the outside, and not each other", tasks_reach_the_outside),
     ("an encrypted network carries IPv4 and IPv6", encrypted_tasks_reach_each_other),
     ("a standalone container has IPv6", containers_attach),
     ("a published port preserves the client address on every node", the_mesh_preserves_client_addresses),
     ("traffic flows while agents are down, and afterwards", traffic_survives_agent_restarts),
     ("the ingress network is replaced with and without IPv6", the_ingress_network_changes),
+    ("a leave removes the bridges", a_leave_removes_the_bridges),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -42,6 +44,9 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 fn set_up() -> Result<Cluster> {
     let cluster = Cluster::up(2)?;
     cluster.testbed().add_ipv6()?;
+    for host in cluster.testbed().hosts() {
+        host.sh(&format!("ip -6 route add default via {}", cluster.testbed().outside_ipv6()))?.ok()?;
+    }
     let address = |number: u8| cluster.host(number).ipv6().to_string();
     cluster.swarm(1, &["init", "--advertise-addr", &address(1)])?.ok()?;
     let (_, token) = cluster.join_token(Role::Worker)?;
@@ -103,6 +108,28 @@ fn tasks_reach_each_other(cluster: &Cluster) -> Result<()> {
     let other = web.iter().find(far).context("a task on the other host")?;
     expect_reachable(cluster, &web[0], other)?;
     expect_reachable(cluster, other, &web[0])
+}
+
+fn tasks_reach_the_outside(cluster: &Cluster) -> Result<()> {
+    create(cluster, &format!("--name bare --constraint node.hostname==h2 {WEB_1}"))?;
+    cluster.wait_running("bare", 1, TIMEOUT)?;
+    let sh = |task: &Endpoint, script: &str| cluster.host(task.host).docker(&["exec", &task.container, "sh", "-c", script])?.ok();
+    let mut tasks = task_endpoints(cluster, "bare")?;
+    tasks.extend(task_endpoints(cluster, "web")?.into_iter().filter(|task| task.host == 2).take(2));
+    for task in &tasks {
+        cluster.until("a reply from outside", TIMEOUT, || sh(task, &format!("ping -c 1 {}", cluster.testbed().outside_ipv6())))?;
+    }
+    let on_bridge: Ipv6Addr = sh(&tasks[2], "ip -6 address | grep -o 'fdfe:[^/]*'")?.parse()?;
+    cluster.host(2).http_get((on_bridge, PORT), "/")?.ok()?;
+    for task in &tasks[..2] {
+        sh(task, &format!("! ping -c 1 -W 1 {on_bridge}"))?;
+    }
+    remove(cluster, &["bare"])
+}
+
+fn a_leave_removes_the_bridges(cluster: &Cluster) -> Result<()> {
+    cluster.swarm(2, &["leave"])?.ok()?;
+    cluster.until("a host without the bridges", TIMEOUT, || cluster.host(2).sh("! ip -6 route | grep fdfe:")?.ok()).map(drop)
 }
 
 /// Returns the IPv6 VIP of a service.

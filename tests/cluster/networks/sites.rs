@@ -25,6 +25,7 @@ const CLOUD_CHECKS: &[Check<Cluster>] = &[
     ("subnets avoid the routes of the nodes, and join names an overlap", subnets_avoid_routes),
     ("overlays, encrypted networks, the mesh and routes cross a 1:1 NAT", traffic_crosses_nat),
     ("the doctor names only the overlap", doctor_names_the_overlap),
+    ("the same traffic crosses it with encryption on", encrypted_traffic_crosses_nat),
     ("a node behind a NAT avoids a broken path", broken_path_is_avoided),
     ("a leave restores the routes of the host", leave_restores_routes),
 ];
@@ -80,6 +81,19 @@ fn traffic_crosses_nat(cluster: &Cluster) -> Result<()> {
     }
     wait_until_tasks_connect(cluster, "inner")?;
     ensure!(task_endpoints(cluster, "public")?.iter().all(|task| task.addresses != [BEHIND_NAT[1].1]), "a task has the address of a host");
+    expect_mesh_and_routes(cluster)
+}
+
+fn encrypted_traffic_crosses_nat(cluster: &Cluster) -> Result<()> {
+    for setting in ["on", "off"] {
+        super::encryption_switch::set_encryption(cluster, setting)?;
+        wait_until_tasks_connect(cluster, "inner")?;
+        expect_mesh_and_routes(cluster)?;
+    }
+    Ok(())
+}
+
+fn expect_mesh_and_routes(cluster: &Cluster) -> Result<()> {
     for ip in HOSTS.map(|number| cluster.host(number).ip()) {
         expect_tasks(cluster, &format!("http://{ip}:{PUBLISHED_PORT}"), HOSTS.len())?;
         expect_tasks(cluster, &format!("--insecure --resolve inner.test:443:{ip} https://inner.test"), HOSTS.len())?;
@@ -88,7 +102,7 @@ fn traffic_crosses_nat(cluster: &Cluster) -> Result<()> {
 }
 
 /// Waits until a series of requests from outside has no failure, and reaches `count` tasks.
-fn expect_tasks(cluster: &Cluster, request: &str, count: usize) -> Result<()> {
+pub(super) fn expect_tasks(cluster: &Cluster, request: &str, count: usize) -> Result<()> {
     cluster.until(request, TIMEOUT, || {
         let pages = cluster.testbed().outside_sh(&format!("for _ in $(seq 6); do curl -fsS --noproxy '*' --max-time 3 {request}; done"))?;
         ensure!(std::collections::BTreeSet::from_iter(pages.lines()).len() == count, "{pages}");

@@ -56,10 +56,10 @@ fn missing_nft_is_reported(cluster: &Cluster) -> Result<()> {
 fn join_reports_its_paths(cluster: &Cluster) -> Result<()> {
     let manager = cluster.host(1);
     let (_, token) = cluster.join_token(Role::Worker)?;
-    manager.sh("iptables -A INPUT -p udp --dport 51820 -j REJECT && iptables -A INPUT -p udp -m length --length 1401: -j DROP")?.ok()?;
+    manager.sh("iptables -A INPUT -p udp --dport 51820 -j REJECT && iptables -A INPUT -p udp -m length --length 1201: -j DROP")?.ok()?;
     let texts = [
         format!("WARNING: h2: wireguard-path: encrypted networks cannot reach h1 ({}) on UDP 51820. Open UDP 51820", manager.ip()),
-        format!("ERROR: h2: vxlan-path: packets of 1400 bytes reach h1 ({}), but packets of 1500 bytes do not", manager.ip()),
+        format!("ERROR: h2: vxlan-path: packets of 1000 bytes reach h1 ({}), but packets of 1500 bytes do not", manager.ip()),
     ];
     // A join skips the paths if the leader responds slowly.
     cluster.until("the findings of a join", LONG_TIMEOUT, || {
@@ -79,7 +79,8 @@ fn healthy_cluster_passes(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "network create --driver overlay --opt encrypted sealed")?;
     create(cluster, &format!("--name web --mode global --constraint node.hostname!=h3 --network sealed --publish 8080:8080 {WEB_1}"))?;
     cluster.wait_running("web", 2, TIMEOUT)?;
-    let of_host = "engine nft vxlan conntrack disk clock address mtu certificate session networks vxlan-path wireguard-path published-port";
+    let of_host =
+        "engine nft vxlan conntrack disk clock address mtu certificate session networks vxlan-path wireguard wireguard-path published-port";
     let mut expected: Vec<_> =
         (1..=3).flat_map(|number| of_host.split(' ').map(move |check| format!("OK: h{number}: {check}: "))).collect();
     expected.extend(

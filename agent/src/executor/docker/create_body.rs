@@ -26,6 +26,8 @@ pub(super) const MULTI_NETWORK_CREATE_API: ApiVersion = ApiVersion::new(1, 44);
 pub(super) struct NetworkSetup {
     /// The engine's networks, in the order of the attachments. Node-local networks come last.
     pub(super) names: Vec<String>,
+    /// Replaces the default bridge.
+    pub(super) default_network: Option<String>,
     /// `None` for a container without cluster networks.
     pub(super) resolver: Option<Resolver>,
     /// A file that replaces the engine's `resolv.conf`.
@@ -113,7 +115,7 @@ fn host_config(config: &ContainerConfig, setup: &NetworkSetup, api: ApiVersion) 
     mounts.extend(setup.resolv_conf.as_deref().filter(|_| spec.mounts.iter().all(|m| m.target != RESOLV_CONF)).map(resolv_conf));
     let mut host = HostConfig {
         port_bindings: port_bindings(&config.host_ports),
-        network_mode: setup.names.first().or(config.network.as_ref()).cloned(),
+        network_mode: setup.names.first().or(config.network.as_ref()).or(setup.default_network.as_ref()).cloned(),
         log_config: config
             .log_driver
             .as_ref()

@@ -36,7 +36,7 @@ use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_I
 use crate::{
     Endpoint,
     images::Images,
-    network::{NetworkStatus, Networks, TaskIsolation},
+    network::{NetworkStatus, Networks, TaskIsolation, host_network::Ipv6Egress},
     task_sockets::TaskSockets,
 };
 use bollard::{
@@ -110,6 +110,7 @@ pub struct DockerExecutor {
     live_restore: AtomicBool,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
+    egress: OnceLock<Ipv6Egress>,
     isolation: OnceLock<TaskIsolation>,
     confirmed_images: ConfirmedImages,
 }
@@ -135,6 +136,7 @@ impl DockerExecutor {
             live_restore: AtomicBool::new(false),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
+            egress: OnceLock::new(),
             isolation: OnceLock::new(),
             confirmed_images: ConfirmedImages::default(),
         })
@@ -168,6 +170,7 @@ impl DockerExecutor {
     pub fn watch_networks(&self, networks: &Networks) {
         self.network_status_rx.get_or_init(|| networks.status());
         self.network_prefix.get_or_init(|| networks.prefix);
+        self.egress.get_or_init(|| networks.egress.clone());
         self.isolation.get_or_init(|| networks.isolation.clone());
     }
 

@@ -4,6 +4,8 @@
 //! engine, and the engine's own subnets cannot conflict. The `null` driver rejects IPv6, so IPv6 is off on the engine network and our
 //! driver assigns IPv6 addresses itself.
 
+mod egress;
+
 use super::{
     DockerExecutor,
     client::Engine,
@@ -46,14 +48,15 @@ impl DockerExecutor {
     /// Creates the engine networks and the `resolv.conf` that a container needs.
     pub(super) async fn ensure_network_setup(&self, engine: &Engine, config: &ContainerConfig) -> Result<NetworkSetup, ExecutorError> {
         let names = self.ensure_networks(engine, config).await?;
-        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup { names, ..NetworkSetup::default() }) };
+        let default_network = egress::ensure_egress(self, engine, config).await?;
+        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() }) };
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
         let resolv_conf = match &resolver.file {
             Some(content) => Some(self.write_resolv_conf(content).await?),
             None => None,
         };
-        Ok(NetworkSetup { names, resolver: Some(resolver), resolv_conf })
+        Ok(NetworkSetup { names, default_network, resolver: Some(resolver), resolv_conf })
     }
 
     /// Rejects a container whose encrypted network this host cannot set up. There is no unencrypted fallback.
@@ -275,9 +278,11 @@ impl EngineNetworks for DockerExecutor {
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
         Box::pin(async {
             let engine = self.client.engine().await?;
-            let networks: Vec<_> = self.list_networks(&engine).await?.iter().filter_map(|network| self.as_managed(network)).collect();
+            let present = self.list_networks(&engine).await?;
+            let egress_bridges = egress::select_egress_bridges(self, &present);
+            let networks: Vec<_> = present.iter().filter_map(|network| self.as_managed(network)).collect();
             if networks.is_empty() {
-                return Ok(ObservedNetworks::default());
+                return Ok(ObservedNetworks { egress_bridges, ..ObservedNetworks::default() });
             }
             let options = ListContainersOptionsBuilder::new().all(true).build();
             let containers =
@@ -288,7 +293,7 @@ impl EngineNetworks for DockerExecutor {
             let settings = live.filter_map(|container| container.network_settings?.networks).flatten();
             let on_ours = settings.filter(|(_, endpoint)| networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id)));
             let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
-            Ok(ObservedNetworks { networks, endpoints })
+            Ok(ObservedNetworks { networks, endpoints, egress_bridges })
         })
     }
 

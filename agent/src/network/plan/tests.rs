@@ -5,6 +5,11 @@ use std::sync::Arc;
 use swarm_protocol::{NetworkEndpoint, NetworkService, NodeNetwork};
 use swarm_types::{EndpointMode, NetworkId, PortConfig, PublishMode, TaskId, TunnelEndpoint};
 
+/// Plans for a node without a NAT and without a narrow path.
+fn plan(node: NodeId, view: &NetworkView, mtu: u32, tunnel: Result<LocalTunnel, String>) -> Result<Plan, PlanError> {
+    super::plan(node, view, Underlay { address: data_path_identity(node, view)?.1, mtu }, None, tunnel)
+}
+
 fn node(n: u8) -> NodeId {
     NodeId::from_random([n; 16])
 }
@@ -75,7 +80,7 @@ fn view(edit: impl FnOnce(&mut NetworkTable)) -> NetworkView {
     edit(&mut table);
     let peer = |n: u8| {
         let tunnel = Some(TunnelEndpoint { public_key: [n; 32], port: 51_819 + u16::from(n) });
-        DataPathNode { node: node(n), runs_proxy: false, index: n.into(), vtep: address(&format!("192.0.2.{n}")), tunnel }
+        DataPathNode { tunnel, ..DataPathNode::new(node(n), n.into(), address(&format!("192.0.2.{n}"))) }
     };
     NetworkView {
         proxy: Default::default(),
@@ -169,7 +174,12 @@ fn the_tunnel_needs_a_key_and_includes_only_sharing_nodes() {
     let with = plan(node(1), &encrypted, 1500, end()).expect("plans");
     let tunnel = with.desired.tunnel.as_ref().expect("a tunnel");
     assert_eq!((only(&with).mtu, tunnel.mtu, with.key_error.clone()), (1370, 1420, None));
-    let peer = TunnelPeer { public_key: [2; 32], endpoint: "192.0.2.2:51821".parse().expect("an address") };
+    let peer = TunnelPeer {
+        public_key: [2; 32],
+        endpoint: "192.0.2.2:51821".parse().expect("an address"),
+        is_behind_nat: false,
+        needs_keepalive: false,
+    };
     assert_eq!(tunnel.peers, BTreeMap::from([(2, peer)]));
     // A node without a task on the network is not a peer, except on the ingress network.
     let alone = |ingress: bool| {
@@ -273,7 +283,7 @@ fn tasks_of_another_agent_on_this_host_are_out_of_reach() {
 fn a_node_that_claims_the_address_of_a_peer_does_not_displace_it() {
     let mut view = view(|_| ());
     let honest = plan(node(1), &view, 1500, end()).expect("plans").desired;
-    let copy = DataPathNode { node: node(3), runs_proxy: false, index: 3, tunnel: None, vtep: view.nodes[&node(2)].vtep };
+    let copy = DataPathNode::new(node(3), 3, view.nodes[&node(2)].vtep);
     Arc::make_mut(&mut view.nodes).insert(node(3), copy);
     let desired = plan(node(1), &view, 1500, end()).expect("plans").desired;
     assert_eq!((&desired.nodes[&2], &desired.networks), (&honest.nodes[&2], &honest.networks));
@@ -304,4 +314,31 @@ fn a_proxy_reaches_the_task_of_an_encrypted_network_only_through_the_tunnel() {
     assert_eq!(peers(2, &view), [1]);
     let routes = |is_encrypted| desired(2, &view).networks[swarm_dataplane::transit_id(is_encrypted)].remote.len();
     assert_eq!([false, true].map(routes), [0, 1]);
+}
+
+#[test]
+fn encryption_and_a_narrow_path_shrink_packets_and_never_refuse_a_network() {
+    for (encrypts_all, path_mtu, expected) in [
+        (false, None, (1450, None)),
+        (false, Some(1400), (1350, Some(1350))),
+        (true, None, (1370, Some(1370))),
+        (true, Some(1400), (1280, Some(1270))),
+    ] {
+        let mut view = dual(None);
+        Arc::make_mut(&mut view.nodes).values_mut().for_each(|node| node.encrypts_all = encrypts_all);
+        let desired =
+            super::plan(node(1), &view, Underlay { address: address("192.0.2.1"), mtu: 1500 }, path_mtu, end()).expect("plans").desired;
+        let network = desired.networks.values().next().expect("a network");
+        assert_eq!((network.encrypted, (network.mtu, network.tcp_mtu)), (encrypts_all, expected));
+    }
+}
+
+#[test]
+fn only_a_node_behind_a_nat_sends_keepalives() {
+    for (local, is_behind_nat, expected) in [("192.0.2.1", false, false), ("192.0.2.1", true, true), ("192.168.0.9", false, true)] {
+        let mut view = view(|table| table.network.encrypted = true);
+        Arc::make_mut(&mut view.nodes).get_mut(&node(1)).expect("the node").is_behind_nat = is_behind_nat;
+        let plan = super::plan(node(1), &view, Underlay { address: address(local), mtu: 1500 }, None, end()).expect("plans");
+        assert_eq!(plan.desired.tunnel.expect("a tunnel").peers[&2].needs_keepalive, expected);
+    }
 }

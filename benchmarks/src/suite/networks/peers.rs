@@ -111,6 +111,7 @@ fn desired(node: u8, peers: &[u8]) -> Result<DesiredState> {
         vni: 4100,
         subnets: vec![Subnet { range: "10.64.0.0/16".parse()?, gateway: [10, 64, 1, 1].into() }],
         mtu: 1450,
+        tcp_mtu: None,
         encrypted: false,
         local: BTreeSet::new(),
         transit: Default::default(),

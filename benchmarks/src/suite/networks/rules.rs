@@ -90,6 +90,7 @@ fn desired(without: bool) -> Result<DesiredState> {
         vni: 4100,
         subnets: vec![Subnet { range: "10.64.0.0/16".parse()?, gateway: address(1) }],
         mtu: 1450,
+        tcp_mtu: None,
         encrypted: false,
         local: BTreeSet::new(),
         transit: Default::default(),

@@ -21,6 +21,9 @@ pub(crate) struct AddArgs {
     /// Check the hosts and print the plan, but change nothing
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     pub(super) dry_run: Option<bool>,
+    /// Encrypt the traffic between the hosts of a new swarm ("on", "off") (default "on")
+    #[arg(long, value_name = "string", value_parser = crate::swarm_cmd::on_or_off)]
+    pub(super) encrypt: Option<bool>,
     /// Add a label to the nodes ("key=value")
     #[arg(long, value_name = "list", value_parser = parse_label)]
     pub(super) label: Vec<(String, String)>,

@@ -24,7 +24,7 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     print_line("Checking the hosts.")?;
     let plan = build_plan(&destinations, args, cli).await.map_err(|error| format!("{error}\nNo host was changed."))?;
     print(&escape_control(&plan.render()))?;
-    let Plan { target, hosts, context } = plan;
+    let Plan { target, hosts, context, is_encrypted } = plan;
     for Candidate { host, role, .. } in hosts.iter().filter(|host| host.node.is_some()).map(|host| &host.checked.candidate) {
         if args.role.is_some_and(|requested| requested != *role) {
             warn(&format!("WARNING: {} stays a {role}. `swarm node update --role` changes the role of a member.", host.name()));
@@ -38,8 +38,9 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
     if let Some(context) = context.as_ref().filter(|context| context.state.is_none()) {
         write_context(&context.name, &context.destination, ContextState::Pending, cli)?;
     }
-    let target =
-        add_hosts(&hosts, target, context.as_ref(), cli).await.map_err(|error| format!("{error}\nRun the command again to continue."))?;
+    let target = add_hosts(&hosts, target, is_encrypted, context.as_ref(), cli)
+        .await
+        .map_err(|error| format!("{error}\nRun the command again to continue."))?;
     // The hosts remove their copies of the package.
     drop(hosts);
     print_line("")?;
@@ -51,14 +52,20 @@ pub(super) async fn run(args: &AddArgs, invocation: &Invocation, cli: &Cli) -> C
 }
 
 /// A host that fails does not stop the others, unless it was to create the swarm.
-async fn add_hosts(hosts: &[HostPlan], target: Option<TargetSwarm>, context: Option<&ContextPlan>, cli: &Cli) -> CliResult<TargetSwarm> {
+async fn add_hosts(
+    hosts: &[HostPlan],
+    target: Option<TargetSwarm>,
+    is_encrypted: bool,
+    context: Option<&ContextPlan>,
+    cli: &Cli,
+) -> CliResult<TargetSwarm> {
     let progress = &Progress::new(hosts.iter().map(|plan| plan.checked.candidate.host.name()));
     let record_failure = |plan: &HostPlan| progress.set(plan.checked.candidate.host.name(), "failed");
     let installed = for_each_host(hosts, async |plan| install(plan, progress).await.inspect_err(|_| record_failure(plan)).map(|()| plan));
     let mut installed = installed.await;
     let target = match target {
         Some(target) => target,
-        None => match async { create_swarm(installed.remove(0)?, progress).await }.await {
+        None => match async { create_swarm(installed.remove(0)?, is_encrypted, progress).await }.await {
             Ok(target) => target,
             Err(error) => {
                 record_failure(&hosts[0]);
@@ -87,13 +94,19 @@ async fn install(plan: &HostPlan, progress: &Progress) -> CliResult {
     Ok(())
 }
 
-async fn create_swarm(plan: &HostPlan, progress: &Progress) -> CliResult<TargetSwarm> {
+async fn create_swarm(plan: &HostPlan, is_encrypted: bool, progress: &Progress) -> CliResult<TargetSwarm> {
     let Candidate { host, address, .. } = &plan.checked.candidate;
     progress.set(host.name(), "creating the swarm");
-    let node_id = init_swarm(host, *address).await?;
+    let node_id = init_swarm(host, *address, is_encrypted).await?;
     ensure_ready_with_labels(host.agent(), node_id, &plan.missing_labels).await?;
     progress.set(host.name(), "ready as a manager");
-    TargetSwarm::of_manager(host).await
+    let target = TargetSwarm::of_manager(host).await?;
+    if is_encrypted && target.swarm.spec.encrypt_data_path != Some(true) {
+        return Err(host
+            .error("its release has created the swarm without encryption; upgrade it, and run `swarm update --encrypt=on`")
+            .into());
+    }
+    Ok(target)
 }
 
 async fn join(plan: &HostPlan, target: &TargetSwarm, progress: &Progress) -> CliResult {

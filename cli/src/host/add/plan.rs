@@ -20,6 +20,7 @@ pub(super) struct Plan {
     pub(super) target: Option<TargetSwarm>,
     pub(super) hosts: Vec<HostPlan>,
     pub(super) context: Option<ContextPlan>,
+    pub(super) is_encrypted: bool,
 }
 
 pub(super) struct HostPlan {
@@ -53,8 +54,16 @@ pub(super) async fn build_plan(destinations: &[Destination], args: &AddArgs, cli
         (None, Some((host, _))) => Some(TargetSwarm::of_manager(host).await?),
         (current, _) => current,
     };
-    let mut options =
-        CheckOptions { package: args.package.clone(), skip_ports: args.skip_port_check == Some(true), ..CheckOptions::default() };
+    let is_encrypted = target.as_ref().map_or(args.encrypt != Some(false), |target| target.swarm.spec.encrypt_data_path == Some(true));
+    if args.encrypt.is_some_and(|requested| requested != is_encrypted) {
+        errors.push("--encrypt applies only to a new swarm; change this one with `swarm update --encrypt`".into());
+    }
+    let mut options = CheckOptions {
+        is_encrypted,
+        package: args.package.clone(),
+        skip_ports: args.skip_port_check == Some(true),
+        ..CheckOptions::default()
+    };
     if let Some(target) = &target {
         options.managers = target.manager_addresses();
         options.data_path_port = u16::try_from(target.swarm.data_path_port).unwrap_or(options.data_path_port);
@@ -75,7 +84,7 @@ pub(super) async fn build_plan(destinations: &[Destination], args: &AddArgs, cli
         // Each run lets the same host create the swarm, because the init of an interrupted run may still arrive there.
         hosts.sort_by_key(|plan| plan.checked.candidate.host.destination() != Some(&context.destination));
     }
-    Ok(Plan { target, hosts, context })
+    Ok(Plan { target, hosts, context, is_encrypted })
 }
 
 fn record_error<T>(result: Result<T, impl Into<CliError>>, errors: &mut Vec<CliError>) -> Option<T> {
@@ -171,6 +180,7 @@ impl Plan {
     pub(super) fn render(&self) -> String {
         let title = match &self.target {
             Some(target) => format!("Plan for the swarm {} of {}:", target.swarm.id, target.source),
+            None if self.is_encrypted => "Plan for a new swarm, with encryption between its hosts:".into(),
             None => "Plan for a new swarm:".into(),
         };
         let rows: String = self.hosts.iter().enumerate().map(|(index, host)| host.render(index == 0 && self.target.is_none())).collect();

@@ -76,7 +76,7 @@ fn over_transit_links(desired: &DesiredState, network: &Network, links: &BTreeMa
     };
     match &network.transit {
         TransitRole::None => Entries::new(),
-        TransitRole::Target => route(TRANSIT_RANGE, transit_address(desired.node).into(), TRANSIT_LINK).into_iter().collect(),
+        TransitRole::Target(_) => route(TRANSIT_RANGE, transit_address(desired.node).into(), TRANSIT_LINK).into_iter().collect(),
         TransitRole::Transit(tasks) => {
             tasks.iter().filter_map(|(task, target)| route((*task).into(), target.gateway, &target_link(target.vni))).collect()
         }
@@ -132,6 +132,7 @@ mod tests {
             vni: 4097,
             subnets: vec![subnet("10.0.1.0/24", "10.0.1.1"), subnet("fd00::/64", "fd00::1")],
             mtu: 1450,
+            tcp_mtu: None,
             encrypted: false,
             local: BTreeSet::from([IpAddr::V4(new), IpAddr::V6(ipv6)]),
             transit: Default::default(),

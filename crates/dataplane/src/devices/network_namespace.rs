@@ -62,7 +62,7 @@ pub(crate) async fn prepare(kernel: &Kernel, network: &Network, vxlan: &Device, 
     for name in links.keys().filter(|name| crate::names::task_of(name).is_some()) {
         veth::ensure_link_settings(name, report)?;
     }
-    if let Some(link) = links.get(TRANSIT_LINK).filter(|_| network.transit != TransitRole::Target) {
+    if let Some(link) = links.get(TRANSIT_LINK).filter(|_| !matches!(network.transit, TransitRole::Target(_))) {
         kernel.delete_link(link.index).await?;
         report.record_removal(format_args!("device {TRANSIT_LINK}"));
     }

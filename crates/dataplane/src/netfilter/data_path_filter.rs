@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use crate::desired::{DesiredState, Family};
 use crate::devices::vxlan::MESH_VNI;
+use crate::names::TUNNELLED_TRANSIT_VNI;
 use crate::netfilter::load_balancer::{block, type_of, with_elements};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +19,8 @@ pub(super) struct DataPathFilter {
 
 impl DataPathFilter {
     pub(super) fn of(desired: &DesiredState) -> Self {
-        let vnis = desired.networks.values().map(|network| network.vni).chain([MESH_VNI]).collect();
+        let vnis =
+            desired.networks.values().map(|network| network.vni).filter(|vni| *vni != TUNNELLED_TRANSIT_VNI).chain([MESH_VNI]).collect();
         Self { nodes: desired.nodes.values().map(|peer| peer.vtep).collect(), vnis }
     }
 

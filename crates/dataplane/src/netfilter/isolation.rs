@@ -18,6 +18,7 @@ use crate::devices::kernel::{Kernel, has_ipv6};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
 use crate::netfilter::data_path_filter::DataPathFilter;
+use crate::netfilter::ipv6_egress::{self, EgressBridge, HostEgress};
 use crate::netfilter::load_balancer::{Table, block};
 use crate::netfilter::table_loader::{LoadedTable, load};
 use crate::netfilter::{nft, peer_usage};
@@ -61,11 +62,14 @@ impl Isolation {
         let mut previous = std::mem::take(&mut self.tables);
         let settings = Settings::of(desired);
         let bridges = Bridges::observe(Some(settings.vtep))?;
+        let has_egress = HostEgress::observe()?.needs_rules();
+        let mut families = settings.families.clone();
+        families.extend(has_egress.then_some(Family::V6));
         let with_previous = |family: &Family| {
             let position = previous.iter().position(|loaded| loaded.table.family == *family);
-            (table(prefix, *family, &settings, &bridges), position.map(|position| previous.swap_remove(position)))
+            (table(prefix, *family, &settings, &bridges, has_egress), position.map(|position| previous.swap_remove(position)))
         };
-        let tables: Vec<_> = settings.families.iter().map(with_previous).collect();
+        let tables: Vec<_> = families.iter().map(with_previous).collect();
         let is_unchanged = tables.iter().all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
         self.tables = load(tables, true, report)?;
         report.end_step("isolation of containers", is_unchanged);
@@ -146,7 +150,7 @@ async fn observe_devices(kernel: &Kernel, vtep: Option<IpAddr>) -> Result<Vec<Ho
     Ok(links.iter().filter_map(describe).collect())
 }
 
-fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges) -> Table {
+fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges, has_egress: bool) -> Table {
     let data_port = settings.data_port;
     let rules = |side: &str, names: &[String], verdict: &str| -> Vec<String> {
         names.iter().map(|name| format!("{side} \"{name}\" {verdict}")).collect()
@@ -168,9 +172,14 @@ fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges)
     // Engines before 28 leave this to the policy of `FORWARD`.
     let to_tasks = "oifname \"docker_gwbridge\" iifname != \"docker_gwbridge\" ct state new ct status & dnat == 0 drop".to_owned();
     block(&mut base, "chain routed", &[hook("forward"), format!("udp dport {data_port} jump receivers"), unpublished, to_tasks]);
-    // The engine gives this bridge an MTU of 1500. A cloud with a lower one may send no ICMP error about a larger packet.
-    let clamp = |side: &str| format!("tcp flags & syn == syn {side} \"docker_gwbridge\" tcp option maxseg size set rt mtu");
-    block(&mut base, "chain clamped", &[hook("forward"), clamp("iifname"), clamp("oifname")]);
+    // The engine gives the bridges of tasks an MTU of 1500. A cloud with a lower one may send no ICMP error about a larger packet.
+    let clamp =
+        |bridge| ["iifname", "oifname"].map(|side| format!("tcp flags & syn == syn {side} \"{bridge}\" tcp option maxseg size set rt mtu"));
+    let clamped = ["docker0", EgressBridge::GATEWAY.device, EgressBridge::DEFAULT.device].map(clamp).concat();
+    block(&mut base, "chain clamped", &[vec![hook("forward")], clamped].concat());
+    if has_egress && family == Family::V6 {
+        ipv6_egress::add_chains(&mut base);
+    }
     Table::of_chains(family, prefix.isolation_table(), base)
 }
 

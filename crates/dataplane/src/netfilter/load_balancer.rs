@@ -205,7 +205,7 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
     let own = (node_address(desired.node, family), uplinks(family));
     let own = is_ingress.then(|| format!("oifgroup {VXLAN_GROUP} {family} saddr {} snat to {}", own.1, own.0));
     let mut post: Vec<_> = std::iter::once(post).chain(hairpin).chain(own).collect();
-    if network.transit == TransitRole::Target && family == Family::V4 {
+    if matches!(network.transit, TransitRole::Target(_)) && family == Family::V4 {
         // Before Linux 5.5 this hook does not know the input device, so the rule matches the source range.
         post.extend(network.subnets(family).map(|to| format!("ip saddr {TRANSIT_RANGE} ip daddr {} snat to {}", to.range, to.gateway)));
         let forged = format!("iifgroup != {TRANSIT_GROUP} ip saddr {TRANSIT_RANGE} drop");
@@ -213,6 +213,12 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
         block(&mut base, "chain proxied", &["type filter hook forward priority filter; policy accept;".into(), forged, replies_only]);
     }
     block(&mut base, "chain post", &post);
+    if let Some(mtu) = network.tcp_mtu {
+        // An ICMP error may not reach the client of a published port. The kernel never raises the option.
+        let segment_bytes = mtu.saturating_sub(if family == Family::V4 { 40 } else { 60 });
+        let clamp = format!("tcp flags & syn == syn tcp option maxseg size set {segment_bytes}");
+        block(&mut base, "chain clamped", &["type filter hook forward priority mangle; policy accept;".into(), clamp]);
+    }
     if is_ingress {
         reply_steering(&mut base, desired, network, family);
         // Unrelated services share this network, so a task opens connections only through the host. Its link has the group 0.

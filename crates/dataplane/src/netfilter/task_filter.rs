@@ -19,6 +19,7 @@ use crate::desired::Protocol;
 use crate::devices::{kernel::Kernel, netns::Netns};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, Prefix};
+use crate::netfilter::ipv6_egress::EgressBridge;
 use crate::netfilter::isolation::Bridges;
 use crate::netfilter::load_balancer::{block, with_elements};
 use crate::netfilter::{nf_tables, nft};
@@ -81,7 +82,7 @@ pub struct BridgePort {
 impl BridgePort {
     /// Whether the engine connects unrelated containers to the bridge.
     fn is_on_shared_bridge(&self) -> bool {
-        [GATEWAY_BRIDGE, DEFAULT_BRIDGE].contains(&self.bridge.as_str())
+        [GATEWAY_BRIDGE, DEFAULT_BRIDGE, EgressBridge::DEFAULT.device].contains(&self.bridge.as_str())
     }
 }
 

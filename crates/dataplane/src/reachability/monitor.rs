@@ -252,7 +252,7 @@ impl Prober {
     }
 
     fn send_probe(&mut self, plan: &ProbePlan, path: DataPath, network: &str) -> Result<(), Error> {
-        if !self.sockets.contains_key(network) {
+        if self.sockets.get(network).is_none_or(|(_, is_encrypted)| *is_encrypted != path.is_encrypted) {
             let namespace = Netns::of_network(self.prefix, network)?.ok_or_else(|| Error::NoNetwork(network.into()))?;
             let socket = namespace.enter(|| ArpSocket::open().map_err(Error::Probe))?;
             self.sockets.insert(network.to_owned(), (socket, path.is_encrypted));

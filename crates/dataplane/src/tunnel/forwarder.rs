@@ -73,9 +73,15 @@ struct Peer {
     config: TunnelPeer,
     index: u32,
     tunn: Mutex<Tunn>,
+    /// The source of the latest authenticated packet, or else the configured endpoint.
+    endpoint: Mutex<SocketAddr>,
 }
 
 impl Peer {
+    fn endpoint(&self) -> MutexGuard<'_, SocketAddr> {
+        self.endpoint.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn tunn(&self) -> MutexGuard<'_, Tunn> {
         self.tunn.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -159,18 +165,18 @@ impl ForwarderState {
         let index = u32::try_from(self.next_index.fetch_add(1, Ordering::Relaxed) & 0x00ff_ffff).expect("24 bits");
         let key = self.key.clone();
         let other = PublicKey::from(config.public_key);
-        let tunn = Tunn::new(key, other, None, None, index, Some(Arc::clone(&self.limiter)));
-        Peer { address, config, index, tunn: Mutex::new(tunn) }
+        let tunn = Tunn::new(key, other, None, config.keepalive_seconds(), index, Some(Arc::clone(&self.limiter)));
+        Peer { address, config, index, tunn: Mutex::new(tunn), endpoint: Mutex::new(config.endpoint) }
     }
 
     fn find(&self, find: impl FnOnce(&Peers) -> Option<&Arc<Peer>>) -> Option<Arc<Peer>> {
         find(&self.peers.read().unwrap_or_else(PoisonError::into_inner)).cloned()
     }
 
-    /// Always sends to the configured endpoint. Peers do not roam.
     fn send(&self, result: TunnResult<'_>, peer: &Peer) {
         if let TunnResult::WriteToNetwork(packet) = result {
-            self.send_to(packet, peer.config.endpoint);
+            let endpoint = *peer.endpoint();
+            self.send_to(packet, endpoint);
         }
     }
 
@@ -201,8 +207,12 @@ impl ForwarderState {
         };
         let Some(peer) = peer else { return };
         let mut tunn = peer.tunn();
-        match tunn.decapsulate(Some(from.ip()), datagram, out) {
-            response @ TunnResult::WriteToNetwork(_) => self.send(response, &peer),
+        let result = tunn.decapsulate(Some(from.ip()), datagram, out);
+        if is_authenticated(datagram, &result) {
+            *peer.endpoint() = from;
+        }
+        match result {
+            TunnResult::WriteToNetwork(response) => self.send_to(response, from),
             TunnResult::WriteToTunnelV4(packet, source) => {
                 if source == peer.address && Tunn::dst_address(packet) == Some(self.own.into()) {
                     drop(tunn);
@@ -238,6 +248,17 @@ impl ForwarderState {
         if let Err(error) = (&self.device).write(packet) {
             tracing::trace!(%error, "could not deliver a decrypted packet");
         }
+    }
+}
+
+/// The exchange of a cookie proves no identity.
+fn is_authenticated(datagram: &[u8], result: &TunnResult<'_>) -> bool {
+    let is_cookie = |packet: &[u8]| matches!(Tunn::parse_incoming_packet(packet), Ok(Packet::PacketCookieReply(_)));
+    match result {
+        TunnResult::WriteToNetwork(response) => !is_cookie(response),
+        TunnResult::Done => !is_cookie(datagram),
+        TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) => true,
+        TunnResult::Err(_) => false,
     }
 }
 
@@ -303,8 +324,12 @@ fn run_timers(shared: &ForwarderState, stopped: &UnixStream) {
         let peers: Vec<_> = shared.peers.read().unwrap_or_else(PoisonError::into_inner).by_address.values().cloned().collect();
         for peer in peers {
             // Idle sessions expire here. The next packet starts a new one.
-            let due = peer.tunn().update_timers(&mut out);
-            shared.send(due, &peer);
+            let mut tunn = peer.tunn();
+            shared.send(tunn.update_timers(&mut out), &peer);
+            // boringtun gives up its keepalives with the session, and the peer cannot start a new one.
+            if peer.config.needs_keepalive && tunn.is_expired() {
+                shared.send(tunn.format_handshake_initiation(&mut out, false), &peer);
+            }
         }
     }
 }

@@ -44,6 +44,7 @@ struct DeviceState {
 #[derive(Debug, Default)]
 struct PeerState {
     endpoint: Option<SocketAddr>,
+    has_keepalive: bool,
     /// The allowed IPs with their prefix lengths.
     allowed: BTreeSet<(IpAddr, u8)>,
 }
@@ -106,8 +107,11 @@ impl KernelTunnel {
         for (node, config) in desired {
             let address = tunnel_address(*node);
             let is_current = observed.peers.get(&config.public_key).is_some_and(|peer| {
-                let has_endpoint = self.configured.get(&config.public_key).copied().or(peer.endpoint) == Some(config.endpoint);
-                has_endpoint && peer.allowed == BTreeSet::from([(address.into(), 32)])
+                let has_endpoint = match self.configured.get(&config.public_key) {
+                    Some(configured) => *configured == config.endpoint,
+                    None => config.is_behind_nat || peer.endpoint == Some(config.endpoint),
+                };
+                has_endpoint && peer.has_keepalive == config.needs_keepalive && peer.allowed == BTreeSet::from([(address.into(), 32)])
             });
             if !is_current {
                 added.push(address);
@@ -131,6 +135,7 @@ fn peer_update(config: TunnelPeer, address: Ipv4Addr) -> WireguardPeer {
         WireguardPeerAttribute::PublicKey(config.public_key),
         WireguardPeerAttribute::Flags(WireguardPeerFlags::ReplaceAllowedIps),
         WireguardPeerAttribute::Endpoint(config.endpoint),
+        WireguardPeerAttribute::PersistentKeepalive(config.keepalive_seconds().unwrap_or(0)),
         WireguardPeerAttribute::AllowedIps(vec![WireguardAllowedIp(vec![
             WireguardAllowedIpAttr::Family(WireguardAddressFamily::Ipv4),
             WireguardAllowedIpAttr::IpAddr(address.into()),
@@ -197,6 +202,7 @@ impl DeviceState {
         for attribute in attributes {
             match attribute {
                 WireguardPeerAttribute::Endpoint(endpoint) => peer.endpoint = Some(*endpoint),
+                WireguardPeerAttribute::PersistentKeepalive(seconds) => peer.has_keepalive = *seconds != 0,
                 WireguardPeerAttribute::AllowedIps(allowed) => peer.allowed.extend(allowed.iter().filter_map(|it| read_allowed(it))),
                 _ => {}
             }

@@ -9,12 +9,14 @@
 //! WireGuard rotates session keys every two minutes, and a stolen private key does not decrypt earlier sessions. The tunnel authenticates
 //! nodes, not networks: as in Docker, a peer is trusted on every encrypted network that both nodes have.
 
+mod checks;
 mod forwarder;
 mod identity;
 mod in_kernel;
 mod tun;
 mod userspace;
 
+pub use checks::{TUNNEL_BYTES, TunnelPinger, check_tunnel_support};
 pub use userspace::{UserspaceTunnel, run_userspace_tunnel};
 
 use std::net::IpAddr;

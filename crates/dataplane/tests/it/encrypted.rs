@@ -76,7 +76,12 @@ pub(crate) fn encrypted(node: u16, keys: [&PrivateKey; 2]) -> DesiredState {
     let network = desired.networks.get_mut(NET).expect("the network");
     (network.encrypted, network.mtu) = (true, 1370);
     let other = 3 - node;
-    let peer = TunnelPeer { public_key: keys[usize::from(other) - 1].public(), endpoint: (vtep(other), PORT).into() };
+    let peer = TunnelPeer {
+        public_key: keys[usize::from(other) - 1].public(),
+        endpoint: (vtep(other), PORT).into(),
+        is_behind_nat: false,
+        needs_keepalive: false,
+    };
     let key = keys[usize::from(node) - 1].clone();
     desired.tunnel = Some(TunnelConfig { key, port: PORT, mtu: 1420, peers: BTreeMap::from([(other, peer)]) });
     desired
@@ -247,6 +252,30 @@ fn the_kernel_and_a_process_interoperate() {
     let encrypted = wire.count_encrypted();
     assert!(encrypted >= 16, "the responses bypassed the tunnel");
     println!("{encrypted} encrypted packets between the kernel and a process, none in clear");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_peer_behind_a_nat_is_reached_at_the_source_of_its_packets() {
+    let mut bed = Testbed::new();
+    let host = bed.pin("h1");
+    let keys = [&PrivateKey::random(), &PrivateKey::random()];
+    let [mut public, mut hidden] = [1, 2].map(|node| encrypted(node, keys));
+    for peer in public.tunnel.iter_mut().flat_map(|tunnel| tunnel.peers.values_mut()) {
+        (peer.endpoint, peer.is_behind_nat) = ((vtep(99), PORT).into(), true);
+    }
+    hidden.tunnel.iter_mut().flat_map(|tunnel| tunnel.peers.values_mut()).for_each(|peer| peer.needs_keepalive = true);
+    ensure(&mut bed.planes[0], &public);
+    ensure(&mut bed.planes[1], &hidden);
+    let one = bed.container(1, ONE);
+    let two = bed.container(2, TWO);
+    let server = serve(&two, SECRET, 80, 2);
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    // A restarted agent keeps the learned address.
+    bed.planes[0] = bed.plane(1, host);
+    ensure(&mut bed.planes[0], &public);
+    assert_eq!(query(&one, (TWO, 80)), format!("{SECRET} 10.0.1.3"));
+    server.join().expect("a server that does not panic");
 }
 
 /// Prints the throughput of one TCP stream. It saturates the CPU for several seconds.

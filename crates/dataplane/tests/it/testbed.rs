@@ -157,6 +157,7 @@ pub(crate) fn desired(node: u16, tasks: &[(u16, Ipv4Addr)], services: &[(Ipv4Add
         vni: 4100,
         subnets: vec![Subnet { range: "10.0.1.0/24".parse().expect("a subnet"), gateway: Ipv4Addr::new(10, 0, 1, 1).into() }],
         mtu: 1450,
+        tcp_mtu: None,
         encrypted: false,
         local: tasks.iter().filter(|(on, _)| *on == node).map(|(_, task)| IpAddr::V4(*task)).collect(),
         transit: Default::default(),

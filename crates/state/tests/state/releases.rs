@@ -60,3 +60,16 @@ fn a_snapshot_keeps_the_minimum_release_and_an_older_build_rejects_it() {
     assert!(reload(Release::CURRENT).is_ok_and(|state| state.cluster().is_some_and(|c| c.min_release == Some(Release::CURRENT))));
     assert!(matches!(reload(FUTURE), Err(SnapshotError::Newer(_))));
 }
+
+#[test]
+fn encryption_needs_the_second_release_and_a_new_cluster_records_that() {
+    let mut fixture = Fixture::new();
+    require(&mut fixture.state, Release::FIRST);
+    for (is_on, expected) in [(false, None), (true, Some(Release::V0_2))] {
+        let mut cluster = cluster();
+        cluster.api.spec.encrypt_data_path = Some(is_on);
+        assert_eq!(Cluster::new(cluster.api.clone(), String::new()).min_release, expected);
+        let update = batch(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+        assert_eq!(Requirement::unmet(&fixture.state, &update).map(|requirement| requirement.release), expected);
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::{Labels, NetworkId, Timestamp, Version, is_default};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// The network option that encrypts traffic between hosts. Its value is ignored.
 pub const OPTION_ENCRYPTED: &str = "encrypted";
@@ -20,6 +20,16 @@ pub const ENGINE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
 pub const LABEL_PREDEFINED: &str = "com.docker.swarm.predefined";
 pub const DRIVER_OVERLAY: &str = "overlay";
 pub const SCOPE_SWARM: &str = "swarm";
+
+/// Whether the address of a host is outside the ranges for private networks. Those include 100.64.0.0/10, which carriers and VPNs use.
+#[must_use]
+pub fn is_public_address(address: IpAddr) -> bool {
+    let is_private = match address {
+        IpAddr::V4(address) => address.is_private() || address.is_link_local() || matches!(address.octets(), [100, 64..128, ..]),
+        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
+    };
+    !is_private && !address.is_loopback()
+}
 
 /// A network as `GET /networks/{id}` shows it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -66,6 +66,10 @@ pub struct SwarmSpec {
     /// Whether services may have devices and privileges; `None` is off. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_access: Option<bool>,
+    /// Whether all packets of cluster networks cross between hosts in WireGuard; `None` is off. An update without this field keeps the
+    /// stored value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypt_data_path: Option<bool>,
     /// `None` is `managers`. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_sharing: Option<ImageSharing>,
@@ -85,6 +89,14 @@ pub struct SwarmSpec {
     /// Whether the managers write the audit log. `None` is on once `api` is set. An update without this field keeps the stored value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<bool>,
+}
+
+impl SwarmSpec {
+    /// Returns the flag and the release of the newest setting that an older manager must not drop.
+    #[must_use]
+    pub fn newest_setting(&self) -> Option<(&'static str, crate::Release)> {
+        (self.encrypt_data_path == Some(true)).then_some(("--encrypt=on", crate::Release::V0_2))
+    }
 }
 
 /// The settings of the API port, which every manager serves with TLS.

@@ -6,6 +6,7 @@
 pub(super) mod adopted_mounts;
 mod api_port;
 mod autoscale;
+pub(super) mod encryption;
 pub(super) mod host_access;
 pub(super) mod network;
 pub(super) mod node;

@@ -1,6 +1,6 @@
 //! Admits updates of the cluster spec, with rotations of the join tokens, the unlock key and the root certificate.
 
-use super::{StatefulSteps, StatelessSteps, api_port, host_access, proxy, session};
+use super::{StatefulSteps, StatelessSteps, api_port, encryption, host_access, proxy, session};
 use crate::api::{
     ApiError, Context,
     commit::{WritePlan, linearizable_state, require_cluster},
@@ -65,6 +65,9 @@ impl StatefulSteps for UpdateSwarm {
         let root = rotation::requested_root(&cluster.api.spec.ca_config, &self.spec.ca_config, self.now)?;
         // An outdated request must not reach an external CA.
         self.check(context, &state, cluster)?;
+        if self.spec.encrypt_data_path == Some(true) && !state.encrypts_data_path() {
+            encryption::check_nodes(context).await?;
+        }
         let cross_signed = rotation::prepare(&context.external, cluster, &self.spec.ca_config, root.as_ref()).await?;
         self.new_root = root.map(|root| (root, cross_signed));
         Ok(())
@@ -96,6 +99,7 @@ impl StatefulSteps for UpdateSwarm {
         spec.dispatcher.join_timeout = spec.dispatcher.join_timeout.or(cluster.api.spec.dispatcher.join_timeout);
         spec.remote_access = spec.remote_access.or(cluster.api.spec.remote_access);
         spec.host_access = spec.host_access.or(cluster.api.spec.host_access);
+        spec.encrypt_data_path = spec.encrypt_data_path.or(cluster.api.spec.encrypt_data_path);
         spec.image_sharing = spec.image_sharing.or(cluster.api.spec.image_sharing);
         spec.share_pulled_images = spec.share_pulled_images.or(cluster.api.spec.share_pulled_images);
         spec.sticky_volumes = spec.sticky_volumes.or(cluster.api.spec.sticky_volumes);

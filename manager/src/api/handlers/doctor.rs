@@ -25,6 +25,7 @@ pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult
     let now = crate::now();
     let mut findings = check_quorum(&context.store.peers());
     findings.push(check_root(&require_cluster(state)?.api.tls_info.trust_root, now));
+    findings.push(crate::api::admission::encryption::check_exposure(state));
     findings.extend(check_tasks(state, now));
     findings.extend(swarm_summary::problems::findings(&View { state: state.clone(), principal: Principal::local() }, now));
     findings.extend(state.services().filter_map(|service| check_autoscaling(context, service)));

@@ -97,7 +97,7 @@ impl ChangedRows {
 
     /// Adds the rows that depend on the changed settings of the cluster.
     fn add_settings(&mut self, old: &SwarmSpec, new: &SwarmSpec, state: &State) {
-        if old.proxy != new.proxy {
+        if old.proxy != new.proxy || old.encrypt_data_path != new.encrypt_data_path {
             self.nodes.extend(state.nodes().map(|node| node.id()));
         }
         if let Some(ingress) = state.ingress().filter(|_| old.labels != new.labels) {
@@ -340,11 +340,14 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
     let runs_proxy = state.proxy().is_some_and(|proxy| crate::proxy::runs_on(proxy, node));
+    let is_foreign = |source: IpAddr| !source.is_loopback() && !node.host_addresses.contains(&source);
     (node.data_path_index != 0).then_some(DataPathNode {
         node: node.id(),
         index: node.data_path_index,
         vtep,
         tunnel: node.tunnel,
         runs_proxy,
+        encrypts_all: state.encrypts_data_path(),
+        is_behind_nat: node.host_addresses.contains(&vtep) && node.api.status.addr.parse().is_ok_and(is_foreign),
     })
 }

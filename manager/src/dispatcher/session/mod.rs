@@ -187,6 +187,9 @@ impl Session {
         if state.node(hello.node_id).is_none() {
             return Err(SessionEnd::Close(CloseReason::Removed));
         }
+        if state.encrypts_data_path() && hello.protocol < swarm_protocol::ENCRYPTION_PROTOCOL_MIN {
+            return refused("this swarm encrypts its data path, which needs release 0.2 or later: upgrade this host".into());
+        }
         Ok(())
     }
 

@@ -378,7 +378,12 @@ fn the_cluster_resolver_overrides_the_dns_settings() {
     let dns_config = Some(DnsConfig { nameservers: words(&["192.0.2.1"]), search: words(&["a.example"]), options: words(&["ndots:2"]) });
     let config = config(ContainerSpec { dns_config, ..ContainerSpec::default() });
     let resolver = crate::network::Resolver { servers: words(&["10.0.1.1"]), search: words(&["a.example"]), ..Default::default() };
-    let setup = NetworkSetup { names: words(&["front"]), resolver: Some(resolver), resolv_conf: Some("/state/resolv/x".into()) };
+    let setup = NetworkSetup {
+        names: words(&["front"]),
+        default_network: None,
+        resolver: Some(resolver),
+        resolv_conf: Some("/state/resolv/x".into()),
+    };
     let body = create_body(&config, &setup, API_20_10).expect("the engine can do it");
     let host = serde_json::to_value(body).expect("serializes")["HostConfig"].clone();
     assert_eq!((&host["Dns"], &host["DnsSearch"], &host["DnsOptions"]), (&json!(["10.0.1.1"]), &json!(["a.example"]), &Value::Null));
