@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The concurrent streams of one HTTP/2 connection. Browsers assume at least 100.
 pub(crate) const STREAMS_MAX: u32 = 128;
+/// With the default limits, large windows add at most half to the memory that all small windows can hold.
+const CONNECTIONS_PER_LARGE_WINDOW: usize = 64;
 /// A connection that has been idle for less is probably in its handshake or between two requests.
 const EVICTION_IDLE_MIN: Duration = Duration::from_secs(1);
 /// Bounds the work that a new connection causes while the table is full.
@@ -37,6 +39,7 @@ type ConnectionKey = (IpAddr, u64);
 pub(crate) struct ConnectionTable {
     entries: Mutex<Entries>,
     extra_streams: AtomicUsize,
+    large_windows: AtomicUsize,
     pub rejections: AtomicUsize,
     pub evictions: AtomicUsize,
 }
@@ -53,6 +56,7 @@ struct Entries {
 struct ClientUsage {
     connections: AtomicUsize,
     extra_streams: AtomicUsize,
+    large_windows: AtomicUsize,
 }
 
 struct ConnectionUsage {
@@ -204,6 +208,17 @@ impl ConnectionPermit {
         }
     }
 
+    /// Returns `None` if the client or the proxy has its share of HTTP/2 connections with large windows.
+    pub(crate) fn reserve_large_windows(&self) -> Option<LargeWindowPermit<'_>> {
+        let has_capacity =
+            |windows: &AtomicUsize, limit: usize| windows.fetch_add(1, Relaxed) < limit.div_ceil(CONNECTIONS_PER_LARGE_WINDOW);
+        let client_has_capacity = has_capacity(&self.usage.client.large_windows, self.limits.per_client);
+        let table_has_capacity = has_capacity(&self.table.large_windows, self.limits.total);
+        // Dropping a refused permit undoes both counts.
+        let permit = LargeWindowPermit(self);
+        (client_has_capacity && table_has_capacity).then_some(permit)
+    }
+
     /// Records that one request became busy, or stopped being busy.
     pub(crate) fn record_busy(&self, is_busy: bool) {
         let mut activity = self.usage.activity.lock();
@@ -219,6 +234,15 @@ impl ConnectionPermit {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.table.entries.lock().remove(self.key);
+    }
+}
+
+pub(crate) struct LargeWindowPermit<'a>(&'a ConnectionPermit);
+
+impl Drop for LargeWindowPermit<'_> {
+    fn drop(&mut self) {
+        self.0.usage.client.large_windows.fetch_sub(1, Relaxed);
+        self.0.table.large_windows.fetch_sub(1, Relaxed);
     }
 }
 

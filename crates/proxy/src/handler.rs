@@ -11,12 +11,11 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request::Parts};
-use hyper::body::Incoming;
 use std::{convert::Infallible, ops::ControlFlow, sync::Arc};
 use swarm_protocol::proxy::Challenge;
 use swarm_routing::{RequestHead, normalize_host};
 
-pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
+pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<Body>) -> Result<Response<ResponseBody>, Infallible> {
     let ClientConnection { proxy, ip, is_tls, .. } = *connection;
     let is_http2 = request.version() == Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
@@ -34,7 +33,7 @@ pub(crate) async fn handle(connection: Arc<ClientConnection>, request: Request<I
         ControlFlow::Break(response) => response,
         ControlFlow::Continue(served) => {
             exchange.route = Some(Arc::clone(&served.metrics));
-            serve_route(&served, Request::from_parts(parts, Body::wrap(body)), &client, &proxy.upstream).await
+            serve_route(&served, Request::from_parts(parts, body), &client, &proxy.upstream).await
         }
     };
     if response.status() == StatusCode::SWITCHING_PROTOCOLS && is_upgrade {

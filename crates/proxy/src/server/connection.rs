@@ -1,24 +1,18 @@
 //! Serves the requests of one connection, and decides when it ends. Clients cause the errors of a connection, so none is logged.
 
-use super::{request_reader::RequestReader, request_scanner::HEAD_BYTES_MAX};
-use crate::{admission::STREAMS_MAX, body::BoxError, exchange::ClientConnection, handler::handle};
+use super::{http2, request_reader::RequestReader, request_scanner::HEAD_BYTES_MAX};
+use crate::{
+    body::{Body, BoxError},
+    exchange::ClientConnection,
+    handler::handle,
+};
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, select},
 };
-use hyper::{
-    server::conn::{http1, http2},
-    service::service_fn,
-    upgrade::OnUpgrade,
-};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::{
-    future::poll_fn,
-    io,
-    pin::{Pin, pin},
-    sync::Arc,
-    time::Duration,
-};
+use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn, upgrade::OnUpgrade};
+use hyper_util::rt::TokioIo;
+use std::{future::poll_fn, io, pin::pin, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Longer than the idle time of common load balancers, so that they close first.
@@ -28,11 +22,8 @@ const DRAINING_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for the client to read the rest and to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// Several uploads that their tasks read slowly do not hold up the other streams.
-const CONNECTION_WINDOW_BYTES: u32 = 16 * STREAM_WINDOW_BYTES;
 
-/// One type for plain and TLS connections, so that hyper is compiled once.
+/// One type for plain and TLS connections, so that each protocol is compiled once.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}
@@ -52,26 +43,12 @@ pub(super) fn serve(client: Arc<ClientConnection>, stream: impl Transport, is_ht
 }
 
 async fn serve_http2(client: Arc<ClientConnection>, stream: Box<dyn Transport>) -> Result<(), BoxError> {
-    let mut connection = http2::Builder::new(TokioExecutor::new())
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEAD_BYTES_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), service_fn(|request| Box::pin(handle(Arc::clone(&client), request))));
-    tokio::select! {
-        biased;
-        result = &mut connection => return Ok(result?),
-        () = client.draining.cancelled() => {}
-        () = client.permit.wait_until_idle_for(IDLE_TIMEOUT) => {}
-    }
-    Pin::new(&mut connection).graceful_shutdown();
-    Ok(connection.await?)
+    http2::serve(&client, stream, client.draining.run_until_cancelled(client.permit.wait_until_idle_for(IDLE_TIMEOUT))).await
 }
 
 async fn serve_http1(client: Arc<ClientConnection>, stream: Box<dyn Transport>) -> Result<(), BoxError> {
     // hyper keeps the memory of the future while the connection is idle, so the future is a box.
-    let service = service_fn(|request| Box::pin(handle(Arc::clone(&client), request)));
+    let service = service_fn(|request: Request<Incoming>| Box::pin(handle(Arc::clone(&client), request.map(Body::wrap))));
     let mut connection = http1::Builder::new()
         .preserve_header_case(true)
         .title_case_headers(true)
@@ -87,7 +64,7 @@ async fn serve_http1(client: Arc<ClientConnection>, stream: Box<dyn Transport>) 
         biased;
         result = poll_fn(|cx| connection.poll_without_shutdown(cx)) => result,
         () = drained => {
-            Pin::new(&mut connection).graceful_shutdown();
+            std::pin::Pin::new(&mut connection).graceful_shutdown();
             poll_fn(|cx| connection.poll_without_shutdown(cx)).await
         }
     };

@@ -1,6 +1,7 @@
 //! Accepts the connections of clients, and runs their handshakes: the PROXY protocol, TLS, and the choice of the HTTP version.
 
 mod connection;
+mod http2;
 mod preamble;
 mod request_reader;
 mod request_scanner;

@@ -8,6 +8,16 @@
 /// Limits the request line and the headers together. A larger head gets status 431.
 pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
 
+/// Returns the escape of a printable character that the crate `http` rejects in a query.
+pub(super) fn escape_in_query(byte: u8) -> Option<&'static [u8]> {
+    match byte {
+        b'"' => Some(b"%22"),
+        b'<' => Some(b"%3C"),
+        b'>' => Some(b"%3E"),
+        _ => None,
+    }
+}
+
 /// The numbers of `Body` and `Chunk` are remaining bytes. Those of a chunk include its line end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum MessagePart {
@@ -87,10 +97,11 @@ impl RequestScanner {
             match byte {
                 b'?' => self.is_in_query = true,
                 b' ' | b'\n' => self.is_in_query = false,
-                b'"' if self.is_in_query => return Some((index, b"%22")),
-                b'<' if self.is_in_query => return Some((index, b"%3C")),
-                b'>' if self.is_in_query => return Some((index, b"%3E")),
-                _ => {}
+                _ => {
+                    if let Some(escape) = escape_in_query(*byte).filter(|_| self.is_in_query) {
+                        return Some((index, escape));
+                    }
+                }
             }
         }
         None

@@ -6,6 +6,7 @@ mod canary;
 mod certificates;
 mod failures;
 mod guards;
+mod http2;
 mod lifecycle;
 mod limits;
 mod peers;
