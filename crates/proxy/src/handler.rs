@@ -59,6 +59,7 @@ fn find_route(
     if !exchange.is_within_limits {
         return ControlFlow::Break(plain_page(StatusCode::TOO_MANY_REQUESTS, "Too many requests are in progress."));
     }
+    let raw_target = parts.uri.path_and_query().cloned();
     let host = match headers::normalize_request(parts) {
         Ok(host) => host,
         Err(error) => return ControlFlow::Break(plain_page(StatusCode::BAD_REQUEST, &error.to_string())),
@@ -68,10 +69,17 @@ fn find_route(
     if let Some(response) = answer_challenge(snapshot, &host, parts.uri.path()) {
         return ControlFlow::Break(response);
     }
-    match snapshot.routes.find(&RequestHead { is_tls: client.is_tls, host: &host, client: client.origin, parts }) {
-        Some(served) => ControlFlow::Continue(Arc::clone(served)),
-        None => ControlFlow::Break(plain_page(StatusCode::NOT_FOUND, "No route matches this request.")),
+    let head = RequestHead { is_tls: client.is_tls, host: &host, client: client.origin, parts };
+    let Some(served) = snapshot.routes.table.find(&head) else {
+        return ControlFlow::Break(plain_page(StatusCode::NOT_FOUND, "No route matches this request."));
+    };
+    if let Some(target) = raw_target.filter(|target| served.route.keeps_path && target.path() != parts.uri.path()) {
+        if !snapshot.routes.table.is_unambiguous(&head, target.path()) {
+            return ControlFlow::Break(plain_page(StatusCode::BAD_REQUEST, "The path is ambiguous."));
+        }
+        parts.uri = target.into();
     }
+    ControlFlow::Continue(Arc::clone(served))
 }
 
 /// An unknown token is routed as usual, because a service may run its own ACME client.

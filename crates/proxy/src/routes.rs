@@ -3,7 +3,7 @@
 use crate::{metrics::RouteMetrics, middleware::Chain, upstream::Managers};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_protocol::proxy::RequestCount;
-use swarm_routing::{RequestHead, Route, RouteTable};
+use swarm_routing::{Route, RouteTable};
 
 /// Lives while its route is unchanged.
 pub(crate) struct ServedRoute {
@@ -29,7 +29,7 @@ impl ServedRoute {
 
 pub(crate) struct ServedRoutes {
     by_name: BTreeMap<String, Arc<ServedRoute>>,
-    table: RouteTable<Arc<ServedRoute>>,
+    pub table: RouteTable<Arc<ServedRoute>>,
     /// Describes the routes that this proxy cannot serve.
     pub problems: Vec<String>,
 }
@@ -52,10 +52,6 @@ impl ServedRoutes {
         let problems =
             errors.map(|(name, error)| format!("the route {name} is closed, because a middleware is invalid: {error}")).collect();
         Self { by_name, table, problems }
-    }
-
-    pub(crate) fn find(&self, head: &RequestHead<'_>) -> Option<&Arc<ServedRoute>> {
-        self.table.find(head)
     }
 
     pub(crate) fn count_requests(&self) -> Vec<RequestCount> {

@@ -25,6 +25,10 @@ impl Middleware {
     pub fn is_guard(&self) -> bool {
         matches!(self, Self::BasicAuth(_) | Self::ForwardAuth(_) | Self::IpAllowList { .. })
     }
+
+    pub(crate) fn reads_path(&self) -> bool {
+        matches!(self, Self::ForwardAuth(_) | Self::RedirectRegex { .. } | Self::RewritePath(_))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,6 +9,10 @@ use std::{
 /// The limits of DNS.
 const HOST_BYTES_MAX: usize = 253;
 const DNS_LABEL_BYTES_MAX: usize = 63;
+/// Bounds the work for one request. Only a path that mixes several kinds of separators has more.
+const DECODED_READINGS_MAX: usize = 8;
+const DECODING_STEPS: [fn(&str) -> String; 4] =
+    [drop_parameters, |path| percent_decode_str(path).decode_utf8_lossy().into_owned(), |path| path.replace('\\', "/"), drop_parameters];
 
 /// Returns the host of an authority in lower case, without the port, the final dot and the brackets of an IPv6 address.
 #[must_use]
@@ -65,14 +69,37 @@ pub(crate) fn alternative_paths(path: &str) -> Vec<String> {
     if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
         return Vec::new();
     }
-    let steps: [fn(&str) -> String; 5] = [
-        drop_parameters,
-        |path| percent_decode_str(path).decode_utf8_lossy().into_owned(),
-        |path| path.replace('\\', "/"),
-        drop_parameters,
-        |path| resolve_segments(path).into_owned(),
-    ];
     let mut paths = vec![comparable_path(path).into_owned()];
+    add_readings(&mut paths, &DECODING_STEPS);
+    add_readings(&mut paths, &[|path| resolve_segments(path).into_owned()]);
+    paths.split_off(1)
+}
+
+/// Returns the paths that an application may read in a path that is not normalized.
+///
+/// Returns `None` if there are too many, or if one has a dot segment, which applications resolve in too many ways.
+pub(crate) fn list_raw_readings(path: &str) -> Option<Vec<String>> {
+    let mut paths = vec![path.to_owned(), comparable_path(path).into_owned()];
+    paths.dedup();
+    add_readings(&mut paths, &DECODING_STEPS);
+    if paths.len() > DECODED_READINGS_MAX || paths.iter().flat_map(|path| path.split('/')).any(|segment| matches!(segment, "." | "..")) {
+        return None;
+    }
+    add_readings(
+        &mut paths,
+        &[drop_authority, |path| format!("/{}", path.trim_start_matches('/')), |path| resolve_segments(path).into_owned()],
+    );
+    Some(paths)
+}
+
+/// A URL parser reads `//name/path` as a host and a path.
+fn drop_authority(path: &str) -> String {
+    let Some(rest) = path.strip_prefix("//") else { return path.to_owned() };
+    format!("/{}", rest.trim_start_matches('/').split_once('/').unwrap_or_default().1)
+}
+
+/// Adds the result of each subset of the steps.
+fn add_readings(paths: &mut Vec<String>, steps: &[fn(&str) -> String]) {
     for step in steps {
         for index in 0..paths.len() {
             let changed = step(&paths[index]);
@@ -81,7 +108,6 @@ pub(crate) fn alternative_paths(path: &str) -> Vec<String> {
             }
         }
     }
-    paths.split_off(1)
 }
 
 fn drop_parameters(path: &str) -> String {

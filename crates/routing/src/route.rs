@@ -26,6 +26,9 @@ pub struct Route {
     pub protocol: UpstreamProtocol,
     /// Whether a task receives the client's `Host` header instead of its own address.
     pub passes_host: bool,
+    /// Whether a task receives the path as the client sent it, if [`crate::RouteTable::is_unambiguous`] allows that.
+    #[serde(default)]
+    pub keeps_path: bool,
     pub sticky_cookie: Option<StickyCookie>,
     /// The reason why the route answers every request with 503. It is for the operator, not for clients.
     pub closed: Option<String>,

@@ -99,6 +99,15 @@ impl Rule {
         }
     }
 
+    pub(crate) fn reads_path(&self) -> bool {
+        match self {
+            Self::Path(_) | Self::PathPrefix(_) | Self::PathSegments(_) => true,
+            Self::Not(rule) => rule.reads_path(),
+            Self::All(rules) | Self::Any(rules) => rules.iter().any(Self::reads_path),
+            Self::Host(_) | Self::HostRegexp(_) | Self::Method(_) | Self::Header(..) | Self::Query(..) | Self::ClientIp(_) => false,
+        }
+    }
+
     /// Returns `host/path` if the rule is that simple.
     pub(crate) fn host_and_path(&self) -> Option<String> {
         match self {

@@ -1,7 +1,7 @@
 //! Finds the route of a request.
 
 use crate::{
-    normalize::{alternative_paths, comparable_path, resolve_segments},
+    normalize::{alternative_paths, comparable_path, list_raw_readings, resolve_segments},
     route::Route,
     rule::{RequestHead, Rule, parent_domain},
 };
@@ -49,12 +49,8 @@ impl<T> RouteTable<T> {
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
         let path = request.parts.uri.path();
-        let index = if request.is_tls { &self.tls } else { &self.plain };
-        let candidates = index.candidates(request.host);
-        let find_entry = |path: &str| {
-            let first_match = |positions: &&[usize]| positions.iter().copied().find(|&at| self.entries[at].0.rule.matches(request, path));
-            candidates.iter().filter_map(first_match).min().map(|position| &self.entries[position])
-        };
+        let candidates = self.list_candidates(request);
+        let find_entry = |path: &str| self.find_position(candidates, request, path).map(|position| &self.entries[position]);
         let mut chosen = find_entry(&comparable_path(path))?;
         if matches!(chosen.0.rule, Rule::Host(_)) && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1 {
             return Some(&chosen.1);
@@ -77,9 +73,33 @@ impl<T> RouteTable<T> {
         Some(&chosen.1)
     }
 
+    /// Whether every reading of `raw_path` has the route that [`Self::find`] returns for the request, whose path is normalized.
+    ///
+    /// Only then may a task receive `raw_path`. Another route may have a guard, or may hide a part of the application.
+    #[must_use]
+    pub fn is_unambiguous(&self, request: &RequestHead<'_>, raw_path: &str) -> bool {
+        let path = request.parts.uri.path();
+        let candidates = self.list_candidates(request);
+        let Some(chosen) = self.find_position(candidates, request, &comparable_path(path)) else { return false };
+        if !candidates.into_iter().flatten().any(|&position| position <= chosen && self.entries[position].0.rule.reads_path()) {
+            return true;
+        }
+        let Some(readings) = list_raw_readings(raw_path) else { return false };
+        readings.iter().chain(&alternative_paths(path)).all(|reading| self.find_position(candidates, request, reading) == Some(chosen))
+    }
+
     /// Returns the routes in the order of precedence.
     pub fn iter(&self) -> impl Iterator<Item = &(Arc<Route>, T)> {
         self.entries.iter()
+    }
+
+    fn list_candidates(&self, request: &RequestHead<'_>) -> [&[usize]; 3] {
+        if request.is_tls { &self.tls } else { &self.plain }.candidates(request.host)
+    }
+
+    fn find_position(&self, candidates: [&[usize]; 3], request: &RequestHead<'_>, path: &str) -> Option<usize> {
+        let first_match = |positions: &[usize]| positions.iter().copied().find(|&at| self.entries[at].0.rule.matches(request, path));
+        candidates.into_iter().filter_map(first_match).min()
     }
 }
 

@@ -80,3 +80,28 @@ async fn forwardauth_asks_by_http1_for_a_grpc_request() {
     let (response, ()) = tokio::join!(curl(&proxy, "https://app.test/ -H 'Content-Type: application/grpc'"), deny);
     assert_eq!(&response[..3], "403");
 }
+
+#[tokio::test]
+async fn a_route_keeps_its_path_unless_that_could_skip_a_guard() {
+    let port = serve(|request| respond_as_task("app", request)).await;
+    let labels = [
+        ("swarm.route", &*format!("app.test:{port}")),
+        ("swarm.route.keep-path", "true"),
+        ("traefik.http.routers.admin.rule", "Host(`app.test`) && PathPrefix(`/admin`)"),
+        ("traefik.http.routers.admin.tls", "true"),
+        ("traefik.http.routers.admin.middlewares", "office"),
+        ("traefik.http.services.admin.loadbalancer.server.port", &port.to_string()),
+        ("traefik.http.middlewares.office.ipallowlist.sourcerange", "192.0.2.1"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let mut proxy = TestProxy::start().await;
+    proxy.set_services(&[ServiceSpec { name: "app".to_owned(), labels: labels.into(), ..ServiceSpec::default() }]);
+    proxy.set_task(0, 1, Readiness::InService);
+    proxy.apply().await;
+    for (path, expected) in [("/bucket//lead%7e?a", "200 app /bucket//lead%7e?a"), ("/admin//x", "403"), ("/admin/../x", "400")] {
+        for version in ["--http1.1", "--http2"] {
+            assert_eq!(curl(&proxy, &format!("https://app.test{path} {version}")).await, expected);
+        }
+    }
+    assert_eq!(curl(&proxy, "http://app.test//lead").await, "301 < location: https://app.test//lead");
+}

@@ -87,6 +87,14 @@ impl<'a> Resolver<'a> {
             report.warn(format!("the route {} is closed and answers 503: {reason}", router.rule_text));
         }
         let (pool, middlewares) = resolved.unwrap_or_default();
+        // The routes cannot tell how an auth server or a pattern treats another spelling of a path.
+        let keeps_path = service.keeps_path && !middlewares.iter().any(Middleware::reads_path);
+        if service.keeps_path && !keeps_path {
+            report.warn(format!(
+                "swarm.route.keep-path has no effect on the route {}, because a middleware reads its path",
+                router.rule_text
+            ));
+        }
         // The name of a service has no `:`, `@` or `/`, so the forms of names never collide.
         let name = if router.kinds.contains(&RouteKind::RedirectTwin) {
             format!("{}:{}", service.spec.name, router.name)
@@ -108,6 +116,7 @@ impl<'a> Resolver<'a> {
                 backends: pool.backends.clone(),
                 protocol: pool.options.protocol,
                 passes_host: pool.options.passes_host,
+                keeps_path,
                 sticky_cookie: pool.options.sticky_cookie.clone(),
                 closed: closed.clone(),
                 managers: None,

@@ -1,7 +1,7 @@
 //! Holds a service together with the definitions in its labels.
 
 use super::restriction::{HIDDEN_NAME, StackBoundaries, confine};
-use crate::labels::{Definitions, Report, has_routing_labels, is_traefik_label, read_route_labels, read_traefik_labels};
+use crate::labels::{Definitions, Report, RouteLabels, has_routing_labels, is_traefik_label, read_route_labels, read_traefik_labels};
 use swarm_types::{ENGINE_NETWORKS, ProxySpec, ROUTE_LABEL, STACK_LABEL, ServiceId, ServiceSpec, access::StackPolicy};
 
 pub(super) struct LabeledService<'a> {
@@ -12,6 +12,7 @@ pub(super) struct LabeledService<'a> {
     /// Present if the stack is restricted.
     pub(super) policy: Option<&'a StackPolicy>,
     pub(super) definitions: Definitions<'a>,
+    pub(super) keeps_path: bool,
     /// An error in the labels closes all routes of the service, because the label may be meant to guard any of them.
     pub(super) error: Option<String>,
 }
@@ -30,13 +31,14 @@ impl<'a> LabeledService<'a> {
             return None;
         }
         let mut definitions = read_traefik_labels(&spec.labels, proxy, &mut report);
-        definitions.routers.extend(read_route_labels(spec, &mut report));
+        let RouteLabels { routers, keeps_path } = read_route_labels(spec, &mut report);
+        definitions.routers.extend(routers);
         let error = report.first_error();
         let policy = (boundaries.restriction)(&spec.labels);
         if let Some(policy) = policy {
             confine(&mut definitions, policy, &mut report);
         }
-        Some((Self { id, spec, shown_name: boundaries.shown_name(spec), policy, definitions, error }, report))
+        Some((Self { id, spec, shown_name: boundaries.shown_name(spec), policy, definitions, keeps_path, error }, report))
     }
 
     /// Returns the key of a middleware or a load balancer in the whole cluster. A name in a label has no `@`.

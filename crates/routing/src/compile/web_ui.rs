@@ -31,6 +31,7 @@ impl RouteSet {
             backends: Vec::new(),
             protocol: UpstreamProtocol::Http,
             passes_host: true,
+            keeps_path: false,
             sticky_cookie: None,
             closed: None,
             managers: Some(managers.clone()),

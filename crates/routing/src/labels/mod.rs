@@ -21,8 +21,8 @@ pub(crate) use middlewares::{MiddlewareDefinition, redirect_to_https};
 pub use report::Problem;
 pub(crate) use report::Report;
 pub(crate) use router::{Router, Target};
-pub(crate) use swarm_route::read_route_labels;
 pub use swarm_route::{InvalidRouteLabel, check_route_labels};
+pub(crate) use swarm_route::{RouteLabels, read_route_labels};
 pub(crate) use traefik::{Definitions, is_traefik_label, read_traefik_labels};
 
 /// Whether a service has a label of `swarm.route` or of Traefik.

@@ -25,6 +25,12 @@ pub struct InvalidRouteLabel {
     message: String,
 }
 
+pub(crate) struct RouteLabels<'a> {
+    pub(crate) routers: Vec<Router<'a>>,
+    /// Also applies to the routers in Traefik's labels, which have no such option.
+    pub(crate) keeps_path: bool,
+}
+
 /// Checks the syntax of `swarm.route` and its options.
 pub fn check_route_labels(labels: &Labels) -> Result<(), InvalidRouteLabel> {
     let mut report = Report::default();
@@ -32,7 +38,7 @@ pub fn check_route_labels(labels: &Labels) -> Result<(), InvalidRouteLabel> {
     report.first_error().map_or(Ok(()), |message| Err(InvalidRouteLabel { message }))
 }
 
-pub(crate) fn read_route_labels<'a>(spec: &'a ServiceSpec, report: &mut Report) -> Vec<Router<'a>> {
+pub(crate) fn read_route_labels<'a>(spec: &'a ServiceSpec, report: &mut Report) -> RouteLabels<'a> {
     let published = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.protocol == PortProtocol::Tcp);
     let targets: BTreeSet<u16> = published.filter_map(|port| port.target_port.try_into().ok()).collect();
     let default_port = targets.first().copied().filter(|_| targets.len() == 1).unwrap_or(DEFAULT_PORT);
@@ -47,11 +53,15 @@ fn option_key(label: &str) -> Option<&str> {
     if label == ROUTE_LABEL { Some("") } else { label.strip_prefix(ROUTE_LABEL)?.strip_prefix('.').filter(|key| !key.is_empty()) }
 }
 
-fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, report: &mut Report) -> Vec<Router<'a>> {
+fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, report: &mut Report) -> RouteLabels<'a> {
     let own: Vec<_> =
         labels.iter().filter_map(|(label, value)| Some(Field { label, key: option_key(label)?, value: value.trim() })).collect();
-    let Some(first) = own.first() else { return Vec::new() };
-    if !labels.contains_key(ROUTE_LABEL) {
+    if own.is_empty() {
+        return RouteLabels { routers: Vec::new(), keeps_path: false };
+    }
+    if !labels.contains_key(ROUTE_LABEL)
+        && let Some(first) = own.iter().find(|field| field.key != "keep-path")
+    {
         report.warn(format!("the label {} has no effect without the label {ROUTE_LABEL}", first.label));
     }
     let mut fields = Fields::new(own, report);
@@ -64,6 +74,7 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
         passes_host: true,
         sticky_cookie: fields.flag("sticky").then(cookie),
     };
+    let keeps_path = fields.flag("keep-path");
     let defect = fields.finish();
     let to_router = |(name, route): (String, RouteSpec)| Router {
         rule_text: name.clone(),
@@ -81,7 +92,7 @@ fn read_routers<'a>(labels: &'a Labels, service_name: &str, default_port: u16, r
             path => Rule::All(vec![Rule::Host(route.host), Rule::PathSegments(comparable_path(path).into_owned())]),
         },
     };
-    routes.into_iter().map(to_router).collect()
+    RouteLabels { routers: routes.into_iter().map(to_router).collect(), keeps_path }
 }
 
 /// Returns the valid routes by `host/path`.

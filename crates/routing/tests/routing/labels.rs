@@ -121,7 +121,7 @@ fn a_route_has_one_spelling() {
 #[test]
 fn the_options_of_swarm_route_are_the_documented_labels() {
     let labels =
-        service("a", "swarm.route=a.test, b.test/x:1; swarm.route.middlewares=x; swarm.route.protocol=h2c; swarm.route.sticky=true").labels;
+        service("a", "swarm.route=a.test, b.test/x:1; swarm.route.keep-path=true; swarm.route.middlewares=x; swarm.route.protocol=h2c; swarm.route.sticky=true").labels;
     assert_eq!(check_route_labels(&labels), Ok(()));
     assert!(Extensions::label_names().filter(|name| name.starts_with("swarm.route")).eq(labels.keys()));
     for labels in ["swarm.route=", "swarm.route=a.test:1,a.test:2", "swarm.route.stiky=true", "swarm.route.protocol=ftp"] {

@@ -46,6 +46,45 @@ fn no_dot_segment_leads_out_of_the_routed_paths() {
     }
 }
 
+#[test]
+fn a_raw_path_is_unambiguous_only_if_all_its_readings_have_one_route() {
+    let cluster = Cluster::new(&[
+        service("open", "swarm.route=whole.test, a.test, part.test/one"),
+        service("guarded", "swarm.route=a.test/one/two; swarm.route.middlewares=m; m.m.ipallowlist.sourcerange=::1"),
+        routed("fallback", "PathPrefix(`/`)", "r.fallback.priority=1"),
+    ]);
+    for (host, paths, expected) in [
+        ("whole.test", "//lead /x/../y /./x /%7e%2f%", true),
+        ("a.test", "//lead /x//lead /one/two//x /x/%7e%2f%20;v=1 /x//..y", true),
+        ("a.test", "/one//two //one/two /%6Fne/two /one/two/../x /one/two/%2e%2e /one/./two //x/one/two /one/%2ftwo /one;v//two", false),
+        ("part.test", "/one//lead", true),
+        ("part.test", "//one /two/../one /one//..%5Ctwo /one//..;/two", false),
+    ] {
+        for path in paths.split(' ') {
+            assert_eq!(
+                with_request(&format!("{host}{path}"), |request| cluster.table.is_unambiguous(request, path)),
+                expected,
+                "{host}{path}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_middleware_that_reads_the_path_gets_it_normalized() {
+    for (option, keeps_path) in [
+        ("ipallowlist.sourcerange=::1", true),
+        ("forwardauth.address=http://sso.test", false),
+        ("stripprefix.prefixes=/x", false),
+        ("redirectregex.regex=x; m.m.redirectregex.replacement=y", false),
+    ] {
+        let cluster =
+            Cluster::new(&[routed("a", "Host(`a.test`)", &format!("swarm.route.keep-path=true; r.a.middlewares=m; m.m.{option}"))]);
+        assert_eq!(cluster.route("a.test").unwrap().keeps_path, keeps_path, "{option}");
+        assert_eq!(cluster.problems().contains("keep-path has no effect"), !keeps_path, "{option}");
+    }
+}
+
 fn rule() -> impl Strategy<Value = String> {
     let matcher = prop_oneof!["Host\\(`([ab*]\\.)?[ab]`\\)", "Path(Prefix)?\\(`/[xy]{0,2}`\\)", "HostRegexp\\(`\\^[ab]`\\)"];
     matcher.prop_recursive(3, 8, 2, |inner| {
