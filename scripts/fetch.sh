@@ -30,22 +30,18 @@ fetch_newest_pebble() {
 	install_programs . pebble
 }
 
-# OpenSSH's server, sudo and the libraries that the machine lacks for them. They must fit the installed packages, so they come from the
-# machine's own sources.
 fetch_sshd() {
-	mkdir -p scratch/archives/partial scratch/lists/partial scratch/usr/lib
-	ln -s usr/lib scratch/lib
-	own_apt() { apt-get -qq -o "Dir::Cache=$PWD/scratch" -o "APT::Sandbox::User=$(id -un)" -o Debug::NoLocking=1 "$@"; }
-	set -- install --download-only --reinstall --no-install-recommends openssh-server sudo
-	# The machine's package lists may be missing or outdated.
-	if ! own_apt "$@"; then
-		own_apt -o "Dir::State::lists=$PWD/scratch/lists" update
-		own_apt -o "Dir::State::lists=$PWD/scratch/lists" "$@"
-	fi
-	for package in scratch/archives/*.deb; do
-		dpkg-deb --fsys-tarfile "$package" | tar -x -C scratch --preserve-permissions --keep-directory-symlink --exclude ./usr/share
-	done
+	unpack_with_libraries openssh-server sudo
 	tar -c -f sshd.tar -C scratch --owner 0 --group 0 usr
+}
+
+# Installing these packages would start their services. The programs need this directory in LD_LIBRARY_PATH.
+fetch_balancers() {
+	unpack_with_libraries keepalived haproxy
+	install_programs . keepalived haproxy
+	find scratch/usr/lib -maxdepth 2 -name 'lib*.so.*' -exec mv -t . {} +
+	# keepalived does not start without this file, and also looks for it beside itself.
+	find scratch -name keepalived.config-opts -exec mv -t . {} +
 }
 
 # docker-py, and Ansible with `community.docker`, which the package `ansible` has among a hundred other collections.
@@ -68,6 +64,23 @@ unpack() {
 	shift
 	rm -rf scratch && mkdir scratch && (cd scratch && release_apt download "$@") || return
 	for package in scratch/*.deb; do dpkg-deb --extract "$package" scratch || return; done
+}
+
+# usage: unpack_with_libraries PACKAGE... Also unpacks the dependencies that the machine lacks. They must fit the installed packages, so
+# they come from the machine's own sources.
+unpack_with_libraries() {
+	mkdir -p scratch/archives/partial scratch/lists/partial scratch/usr/lib
+	ln -s usr/lib scratch/lib
+	own_apt() { apt-get -qq -o "Dir::Cache=$PWD/scratch" -o "APT::Sandbox::User=$(id -un)" -o Debug::NoLocking=1 "$@"; }
+	set -- install --download-only --reinstall --no-install-recommends "$@"
+	# The machine's package lists may be missing or outdated.
+	if ! own_apt "$@"; then
+		own_apt -o "Dir::State::lists=$PWD/scratch/lists" update
+		own_apt -o "Dir::State::lists=$PWD/scratch/lists" "$@"
+	fi
+	for package in scratch/archives/*.deb; do
+		dpkg-deb --fsys-tarfile "$package" | tar -x -C scratch --preserve-permissions --keep-directory-symlink --exclude ./usr/share
+	done
 }
 
 # usage: unpack_newest PACKAGES PROBE. Takes the newest release that has the packages, and whose programs run with the machine's libraries.

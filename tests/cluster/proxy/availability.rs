@@ -87,7 +87,7 @@ pub(super) fn control_plane_failures_fail_no_request(cluster: &Cluster) -> Resul
 }
 
 /// Waits for all managers, and checks that a new route and its removal reach every proxy.
-fn expect_proxies_follow_changes(cluster: &Cluster) -> Result<()> {
+pub(super) fn expect_proxies_follow_changes(cluster: &Cluster) -> Result<()> {
     for node in NODES {
         cluster.until("a manager with a leader", TIMEOUT, || cluster.swarm(node, &["node", "ls"])?.ok())?;
     }

@@ -7,6 +7,7 @@ mod avoidance;
 mod certificates;
 mod client;
 mod isolation;
+mod one_address;
 mod pebble;
 mod protocols;
 mod settings;
@@ -44,6 +45,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("no request fails during an election or without managers", availability::control_plane_failures_fail_no_request),
     ("no request fails during an upgrade, and a killed process returns", availability::process_is_replaced),
     ("routes, the mesh, VIPs and DNS avoid a broken data path", avoidance::traffic_avoids_a_broken_data_path),
+    ("one address survives a dead host, with keepalived and with HAProxy", one_address::addresses_survive_a_dead_host),
     ("GET survives a killed task and a silent host", availability::get_survives_lost_tasks),
 ];
 
