@@ -11,6 +11,8 @@ use std::{
 const SAMPLES: usize = 3;
 /// TCP needs up to two round trips to replace a lost packet, and may lose it several times in a row.
 const ROUND_TRIPS_PER_MARGIN: u32 = 8;
+/// From this round trip on, waiting for the previous entry costs a write more than a larger batch saves.
+const DISTANT_ROUND_TRIP_MIN: Duration = Duration::from_millis(50);
 
 /// Cheap to clone. The latency is zero until enough samples exist.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +29,10 @@ impl QuorumLatency {
 
     pub(crate) fn round_trip(&self) -> Duration {
         self.0.lock().expect("the lock is not poisoned").iter().min().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn is_distant(&self) -> bool {
+        self.round_trip() >= DISTANT_ROUND_TRIP_MIN
     }
 
     /// Returns the time to add to a timeout that suits a LAN.

@@ -102,7 +102,7 @@ impl RaftNode {
         let raft = Raft::new(raft_id, Arc::new(config), network, log, machine).await.map_err(|e| OpenError::Raft(e.to_string()))?;
         let removal_hint = Arc::new(Notify::new());
         let loops = Loops::default();
-        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline);
+        let proposer = Proposer::start(&loops, raft.clone(), disk_space.clone(), pipeline, Arc::clone(&peers));
         let is_transferring = Arc::default();
         let (leadership_tx, leadership_rx) = watch::channel(Leadership::None);
         loops.spawn(

@@ -113,6 +113,10 @@ impl PeerClient {
         rmp_serde::to_vec_named(message).map(Bytes::from)
     }
 
+    pub(super) fn may_overlap_appends(&self) -> bool {
+        self.peers.latency().is_distant() && !self.is_paused.load(Ordering::Relaxed)
+    }
+
     /// Sends an encoded `AppendEntries` request.
     pub(super) async fn append_encoded(&self, message: Bytes) -> AppendResult {
         self.call_encoded(RPCTypes::AppendEntries, paths::RAFT_APPEND, message, ENTRIES_TIMEOUT).await
@@ -207,7 +211,15 @@ impl PeerClient {
         let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..rpc };
         let request = async {
             match last {
-                Some(last) => pipeline.begin_append(self.target, self, &rpc, last).map_err(|e| NetworkError::new(&e))?.response(last).await,
+                Some(last) => loop {
+                    let pending = pipeline.begin_append(self.target, self, &rpc, last).map_err(|e| NetworkError::new(&e))?;
+                    let overlaps = pending.overlaps;
+                    match pending.response(last).await {
+                        // The request may have overtaken an earlier one. Its repetition overlaps none.
+                        Ok(AppendEntriesResponse::Conflict) if overlaps => {}
+                        response => break response,
+                    }
+                },
                 None if self.replicates && pipeline.can_skip_empty_append(self.target, vote, before).await => {
                     Ok(AppendEntriesResponse::Success)
                 }

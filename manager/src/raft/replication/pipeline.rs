@@ -8,9 +8,11 @@
 //!
 //! Invariants:
 //! - A pipelined request equals the one that openraft would send, except for a possibly older commit index.
-//! - Its response is reused only for a request with the same vote. That request either starts with the same entries, or is empty, began
-//!   before the response arrived, and has no later previous log id.
-//! - A follower gets one pipelined request at a time, and only if it is known to have all earlier entries.
+//! - Its response is reused only for a request with the same vote. That request either starts with the same entries, or is empty, has no
+//!   later previous log id, and began before the response arrived. The last condition does not apply to an overlapping request.
+//! - On a LAN a follower gets one pipelined request at a time, and only if it is known to have all earlier entries.
+//! - With a distant quorum, a request *overlaps* those in flight, and may overtake them. openraft never sees its conflict, which would
+//!   mean that the follower has lost entries.
 //! - A request continues after openraft's timeout, and a retry joins it. On a busy host a restarted transfer would never finish.
 //! - The log is purged only up to the newest snapshot file. openraft treats the in-memory state as a snapshot, but a restart loses it.
 //! - A vote costs one sync. Its committed flag is synced with the next write.
@@ -44,6 +46,8 @@ use tokio::sync::{Notify, watch};
 const EMPTY_APPEND_DELAY: Duration = Duration::from_millis(3);
 /// Limits the requests that are buffered for followers with a request in flight.
 const MESSAGES_KEPT_MAX: usize = 4;
+/// Limits the requests in flight to a follower of a distant quorum. Further entries wait for a response.
+pub(super) const OVERLAPPING_APPENDS_MAX: usize = 32;
 /// Limits the buffered bytes. The newest request is always kept.
 const BYTES_KEPT_MAX: usize = 4 << 20;
 /// The commit index is saved once per this many entries. A stale index only makes a restarted manager apply the last entries later. After a
@@ -84,7 +88,10 @@ struct Follower {
     client: PeerClient,
     /// The last entry that the follower acknowledged under this vote; `None` while that is uncertain.
     matching: Option<(Vote<u64>, EntryId)>,
-    in_flight: Option<InFlightAppend>,
+    /// In order and without a gap.
+    in_flight: VecDeque<InFlightAppend>,
+    /// A membership change clears it, and openraft then creates a new client for each remaining member.
+    is_member: bool,
 }
 
 /// An encoded `AppendEntries` request.
@@ -100,6 +107,7 @@ struct InFlightAppend {
     vote: Vote<u64>,
     before: Option<EntryId>,
     last: EntryId,
+    overlaps: bool,
     response: ResponseReceiver,
 }
 
@@ -120,6 +128,7 @@ impl InFlightAppend {
 /// A handle to the response of a sent request.
 pub(crate) struct PendingAppend {
     last: EntryId,
+    pub(super) overlaps: bool,
     response: ResponseReceiver,
 }
 
@@ -142,26 +151,33 @@ impl PendingAppend {
 
 impl Follower {
     fn new(client: PeerClient) -> Self {
-        Self { client, matching: None, in_flight: None }
+        Self { client, matching: None, in_flight: VecDeque::new(), is_member: true }
     }
 
-    /// Sends the next buffered request, unless one is in flight.
+    /// Sends the buffered requests that the follower may get now.
     fn send_next(&mut self, recent: &VecDeque<EncodedAppend>) {
-        let (Some((vote, matched)), None) = (self.matching, &self.in_flight) else { return };
-        let Some(next) = recent.iter().find(|m| m.vote == vote && m.before == matched) else { return };
-        self.send(vote, Some(next.before), next.last, next.encoded.clone());
+        while let Some(next) = self.next_position().and_then(|position| recent.iter().find(|m| (m.vote, m.before) == position)) {
+            self.send(next.vote, Some(next.before), next.last, next.encoded.clone());
+        }
     }
 
-    /// Sends a request, replacing any in flight.
+    /// Returns the entry after which a request may start now.
+    fn next_position(&self) -> Option<(Vote<u64>, EntryId)> {
+        let Some(newest) = self.in_flight.back() else { return self.matching };
+        let has_capacity = self.is_member && self.client.may_overlap_appends() && self.in_flight.len() < OVERLAPPING_APPENDS_MAX;
+        (has_capacity && self.in_flight.iter().all(InFlightAppend::is_reusable)).then_some((newest.vote, newest.last))
+    }
+
     fn send(&mut self, vote: Vote<u64>, before: Option<EntryId>, last: EntryId, encoded: Bytes) -> PendingAppend {
         let (sender, response) = watch::channel(None);
-        self.in_flight = Some(InFlightAppend { vote, before, last, response: response.clone() });
+        let overlaps = !self.in_flight.is_empty();
+        self.in_flight.push_back(InFlightAppend { vote, before, last, overlaps, response: response.clone() });
         let client = self.client.clone();
         tokio::spawn(async move {
             // The receiver is gone if openraft sent different entries meanwhile.
             drop(sender.send(Some(Arc::new(client.append_encoded(encoded).await))));
         });
-        PendingAppend { last, response }
+        PendingAppend { last, overlaps, response }
     }
 
     /// Whether the follower may still lack the entry `last`.
@@ -189,13 +205,16 @@ impl Pipeline {
     pub(super) fn add_follower(&self, target: u64, client: PeerClient) {
         let mut state = self.state();
         match state.followers.get_mut(&target) {
-            Some(follower) => follower.client = client,
+            Some(follower) => {
+                follower.client = client;
+                follower.is_member = true;
+            }
             None => drop(state.followers.insert(target, Follower::new(client))),
         }
     }
 
     /// Sends new entries to all followers whose log ends at `before`. Returns the entries for the local append.
-    fn send(
+    pub(super) fn send(
         &self,
         vote: Vote<u64>,
         before: EntryId,
@@ -218,7 +237,9 @@ impl Pipeline {
                 Err(_) => state.recent.clear(),
             }
         }
+        let changes_membership = message.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Membership(_)));
         for follower in state.followers.values_mut() {
+            follower.is_member &= !changes_membership;
             follower.send_next(&state.recent);
         }
         self.appended.notify_waiters();
@@ -247,11 +268,14 @@ impl Pipeline {
         let mut state = self.state();
         let follower = state.followers.entry(target).or_insert_with(|| Follower::new(client.clone()));
         follower.matching = None;
-        match &follower.in_flight {
+        match follower.in_flight.front() {
             Some(in_flight) if in_flight.is_prefix_of(message) && in_flight.is_reusable() => {
-                Ok(PendingAppend { last: in_flight.last, response: in_flight.response.clone() })
+                Ok(PendingAppend { last: in_flight.last, overlaps: in_flight.overlaps, response: in_flight.response.clone() })
             }
-            _ => Ok(follower.send(message.vote, message.prev_log_id, last, PeerClient::encode(message)?)),
+            _ => {
+                follower.in_flight.clear();
+                Ok(follower.send(message.vote, message.prev_log_id, last, PeerClient::encode(message)?))
+            }
         }
     }
 
@@ -275,10 +299,11 @@ impl Pipeline {
             appended.as_mut().enable();
             {
                 let state = self.state();
-                match state.followers.get(&target).and_then(|f| f.in_flight.as_ref()) {
+                match state.followers.get(&target).and_then(|f| f.in_flight.front()) {
                     Some(in_flight) if in_flight.vote == vote && in_flight.before >= Some(before) => {
                         let is_pending = in_flight.response.borrow().is_none();
-                        return is_pending.then(|| in_flight.response.clone());
+                        // Overlapping responses arrive close together. An empty request would keep openraft from them for a round trip.
+                        return (is_pending || in_flight.overlaps).then(|| in_flight.response.clone());
                     }
                     // The log has entries that were not pipelined. openraft must not be delayed in sending them.
                     _ if state.end != Some((vote, before)) => return None,
@@ -306,8 +331,8 @@ impl Pipeline {
         let mut state = self.state();
         let state = &mut *state;
         if let Some(follower) = state.followers.get_mut(&target) {
-            if last.is_some() {
-                follower.in_flight = None;
+            if last.is_some() && follower.in_flight.pop_front().map(|oldest| oldest.last) != matched {
+                follower.in_flight.clear();
             }
             follower.matching = matched.map(|matched| (vote, matched));
             follower.send_next(&state.recent);

@@ -3,10 +3,14 @@
 //! openraft 0.9 syncs the log once per `client_write`, regardless of concurrency. So one loop drains the queue and proposes its batches as
 //! one entry.
 
-use super::{pipeline::Pipeline, proposal::Proposal};
+use super::{
+    pipeline::{OVERLAPPING_APPENDS_MAX, Pipeline},
+    proposal::Proposal,
+};
 use crate::{
     disk_space::{DiskSpace, WriteClass},
     loops::Loops,
+    peer::Peers,
     raft::{QUORUM_TIMEOUT, Raft, TypeConfig},
     store::{EncodedBatch, ProposeError},
 };
@@ -31,6 +35,10 @@ const BATCHES_WAITING_MAX: usize = 4096;
 const CERTAIN_LOSS_VOTERS_MAX: usize = 4;
 /// One entry is being synced while the next one fills.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
+/// With a distant quorum, entries up to this size overlap. A larger one waits for bandwidth rather than for the round trip.
+const OVERLAPPING_ENTRY_BYTES_MAX: usize = 64 << 10;
+/// Spreads the overlapping entries, so that a burst leaves capacity for the writes after it.
+const ENTRIES_PER_ROUND_TRIP: u32 = 16;
 /// An entry waits for this share of the recent concurrent callers. The others keep the CPU busy while the disk syncs.
 const EXPECTED_PERCENT: usize = 75;
 /// An entry never waits for fewer changes, because the shortest timer would cost a few writers more than it saves.
@@ -56,11 +64,11 @@ pub struct Proposer {
 impl Proposer {
     /// Starts the loop, which runs until all handles are dropped.
     #[must_use]
-    pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>) -> Self {
+    pub fn start(loops: &Loops, raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: Arc<Peers>) -> Self {
         let (queue, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
         let callers = Arc::new(());
         let collector = BatchCollector { queue: waiting, left_over: None, callers: Arc::clone(&callers), callers_peak: 0 };
-        loops.spawn("proposer", run(raft, disk_space, pipeline, collector));
+        loops.spawn("proposer", run(raft, disk_space, pipeline, peers, collector));
         Self { queue, callers }
     }
 
@@ -119,10 +127,11 @@ impl BatchCollector {
     }
 }
 
-async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut collector: BatchCollector) {
+async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: Arc<Peers>, mut collector: BatchCollector) {
     let in_flight = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
+    let overlapping = Arc::new(Semaphore::new(OVERLAPPING_APPENDS_MAX - ENTRIES_IN_FLIGHT_MAX));
     loop {
-        let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
+        let Ok(mut permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let Some(mut batches) = collector.collect().await else { return };
         // The batch of a caller that gave up must not be stored.
         batches.retain(|queued| !queued.result_tx.is_closed());
@@ -135,6 +144,10 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
             continue;
         }
         let (contents, senders): (Vec<_>, Vec<_>) = batches.into_iter().map(|w| (w.encoded, w.result_tx)).unzip();
+        let may_overlap = peers.latency().is_distant() && bytes <= OVERLAPPING_ENTRY_BYTES_MAX;
+        if may_overlap && let Ok(overlapping_permit) = Arc::clone(&overlapping).try_acquire_owned() {
+            permit = overlapping_permit;
+        }
         let truncations = pipeline.truncation_count();
         // Submitting in this loop keeps the entries in order. Only the wait is spawned.
         match raft.client_write_ff(Proposal::new(contents)).await {
@@ -157,6 +170,9 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, mut col
                 });
             }
             Err(fatal) => send_results(senders, Err(ProposeError::Closed(fatal.to_string()))),
+        }
+        if may_overlap {
+            tokio::time::sleep(peers.latency().round_trip() / ENTRIES_PER_ROUND_TRIP).await;
         }
     }
 }

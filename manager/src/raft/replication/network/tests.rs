@@ -1,4 +1,4 @@
-//! Tests the replication of large entries to a slow follower.
+//! Tests the replication of entries to a slow or distant follower.
 
 use super::*;
 use crate::{call::Msgpack, peer::Transport, raft::replication::proposal::Proposal, store::EncodedBatch};
@@ -20,6 +20,8 @@ const READ_DELAY: Duration = Duration::from_secs(1);
 struct BusyFollower {
     heartbeats: AtomicUsize,
     entries: AtomicUsize,
+    /// The position of the request with entries that gets a conflict.
+    conflicting_request: Option<usize>,
 }
 
 impl Transport for BusyFollower {
@@ -30,8 +32,11 @@ impl Transport for BusyFollower {
             if message.entries.is_empty() {
                 self.heartbeats.fetch_add(1, Ordering::Relaxed);
             } else {
-                self.entries.fetch_add(1, Ordering::Relaxed);
+                let position = self.entries.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(READ_DELAY).await;
+                if self.conflicting_request == Some(position) {
+                    return Ok(Msgpack(Ok::<_, RaftError<u64>>(AppendEntriesResponse::<u64>::Conflict)).into_response());
+                }
             }
             Ok(Msgpack(Ok::<_, RaftError<u64>>(AppendEntriesResponse::<u64>::Success)).into_response())
         })
@@ -80,4 +85,37 @@ async fn slow_large_entries_are_sent_once_while_heartbeats_continue() {
     assert_eq!(follower.entries.load(Ordering::Relaxed), 1);
     let heartbeats = follower.heartbeats.load(Ordering::Relaxed);
     assert!(heartbeats >= 9, "{heartbeats} heartbeats in a second");
+}
+
+/// Appends three entries, and returns the round trips until openraft has all their responses.
+async fn count_round_trips(estimate: Duration, conflicting_request: Option<usize>, payload: EntryPayload<TypeConfig>) -> u64 {
+    let peers = Arc::new(Peers::with_transport(Arc::new(BusyFollower { conflicting_request, ..BusyFollower::default() })));
+    (0..3).for_each(|_| peers.latency().record(&[estimate], 3));
+    let mut network =
+        Network { raft_id: 1, peers, pipeline: Arc::default(), vote_requests: VoteRequests::default(), is_paused: Arc::default() };
+    let mut client = network.new_client(2, &Member::default()).await;
+    let vote = Vote::new_committed(1, 1);
+    network.pipeline.finish_append(2, vote, Some(log_id(4)), None, &Ok(AppendEntriesResponse::Success));
+    let started_at = Instant::now();
+    let messages = [5, 6, 7].map(|index| {
+        let entries = network.pipeline.send(vote, log_id(index - 1), None, vec![Entry { log_id: log_id(index), payload: payload.clone() }]);
+        AppendEntriesRequest { vote, prev_log_id: Some(log_id(index - 1)), entries, leader_commit: None }
+    });
+    for message in messages {
+        let response = client.append_entries(message, RPCOption::new(10 * READ_DELAY)).await;
+        assert!(matches!(response, Ok(AppendEntriesResponse::Success)), "{response:?}");
+    }
+    started_at.elapsed().as_secs() / READ_DELAY.as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_overlap_only_for_a_member_of_a_distant_quorum() {
+    assert_eq!(count_round_trips(READ_DELAY, None, EntryPayload::Blank).await, 1);
+    assert_eq!(count_round_trips(Duration::ZERO, None, EntryPayload::Blank).await, 3);
+    assert_eq!(count_round_trips(READ_DELAY, None, EntryPayload::Membership(Default::default())).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_that_overtakes_another_is_repeated_without_a_conflict() {
+    assert_eq!(count_round_trips(READ_DELAY, Some(2), EntryPayload::Blank).await, 2);
 }
