@@ -2,8 +2,8 @@
 # Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR (outage, failover, idle) and SWARM_CURVE_BASELINE_DIR name the finished programs of an earlier build. An empty value
-# leaves that build out. MINUTES and BUSY_LOOPS set the duration and the load of the soak.
+# SWARM_BASELINE_DIR (outage, failover, idle), SWARM_CURVE_BASELINE_DIR and SWARM_PROXY_BASELINE_DIR (distance) name the finished programs
+# of an earlier build. An empty value leaves that build out. MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
 cd "$(dirname "$0")/.."
@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 sh scripts/setup.sh web hosts demo test bench
 sh scripts/fetch.sh oldest-docker newest-docker sshd
 
-case " $* " in *" proxy "*)
+case " $* " in *" proxy "* | *" distance "*)
 	traefik=$PWD/target/traefik-3.7.1
 	PATH=$traefik/bin:$PATH:/usr/sbin
 	sh scripts/setup.sh bench-proxy

@@ -1,8 +1,8 @@
-//! Runs three members of Debian's etcd on the loopback address.
+//! Runs three members of Debian's etcd on the loopback address, or on the hosts of a testbed.
 //!
 //! The gRPC `Put` call is written by hand, so that etcd and our managers get their load from the same HTTP library.
 
-use crate::managers::free_address;
+use crate::{benchmark::runtime, managers::free_address};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use http::Request;
@@ -15,10 +15,13 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
+use swarm_testkit::Testbed;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 const MEMBERS: usize = 3;
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -39,8 +42,7 @@ impl Etcd {
 
     /// Starts the members with etcd's defaults and waits until the cluster accepts a write.
     pub async fn start() -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("swarm-bench-etcd-").tempdir()?;
-        let mut etcd = Self { members: Vec::new(), clients: Vec::new(), dir };
+        let mut etcd = Self::new()?;
         let peers = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
         let cluster: Vec<String> = peers.iter().enumerate().map(|(n, addr)| format!("m{n}=http://{addr}")).collect();
         for (number, peer) in peers.iter().enumerate() {
@@ -51,6 +53,25 @@ impl Etcd {
         }
         etcd.wait_ready().await?;
         Ok(etcd)
+    }
+
+    /// Like [`Self::start`], with one member in the network of each host.
+    pub fn start_on(testbed: &Testbed) -> Result<Self> {
+        let mut etcd = Self::new()?;
+        let hosts = testbed.hosts().iter().enumerate();
+        let cluster = Vec::from_iter(hosts.clone().map(|(number, host)| format!("m{number}=http://{}:{PEER_PORT}", host.ip()))).join(",");
+        for (number, host) in hosts {
+            let client = (host.ip(), CLIENT_PORT).into();
+            let member = host.run_in_netns(|| etcd.spawn(number, (host.ip(), PEER_PORT).into(), client, &cluster))?;
+            etcd.members.push(member);
+            etcd.clients.push(client);
+        }
+        testbed.run_outside(|| runtime()?.block_on(etcd.wait_ready()))?;
+        Ok(etcd)
+    }
+
+    fn new() -> Result<Self> {
+        Ok(Self { members: Vec::new(), clients: Vec::new(), dir: tempfile::Builder::new().prefix("swarm-bench-etcd-").tempdir()? })
     }
 
     fn spawn(&self, number: usize, peer: SocketAddr, client: SocketAddr, cluster: &str) -> Result<Child> {

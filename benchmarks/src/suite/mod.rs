@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod distance;
 mod exec;
 mod faults;
 mod hollow;
@@ -28,6 +29,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     hollow::LARGEST,
     networks::tables::BENCHMARK,
     proxy::BENCHMARK,
+    distance::BENCHMARK,
     web::BENCHMARK,
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,

@@ -2,6 +2,7 @@
 
 mod discovery;
 mod servers;
+pub(super) mod uploads;
 
 use crate::benchmark::{Benchmark, Options};
 use crate::{report::Measurement, usage::ResourceUsage};
@@ -24,7 +25,9 @@ const ROWS: [(&str, &str, f64, Option<f64>); 5] = [
 ];
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
-    let site = Site::start()?;
+    let mut site = Site::new()?;
+    site.spec.max_connections_per_client = 6000;
+    let _task = site.start_task()?;
     let rounds = if options.quick { 1 } else { 5 };
     let mut samples = [Product::Traefik, Product::Haproxy, Product::Swarm].map(|product| (product, Vec::new()));
     for _ in 0..rounds {
@@ -54,7 +57,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
 }
 
 /// Returns one figure for each of [`ROWS`].
-fn measure_round(site: &Site, product: Product) -> Result<[f64; 5]> {
+fn measure_round(site: &Site, product: Product<'_>) -> Result<[f64; 5]> {
     let server = site.start_proxy(product)?;
     let megabytes = || ResourceUsage::of(server.pid()).map(|usage| usage.rss as f64 / 1e6);
     let idle = megabytes()?;

@@ -17,7 +17,7 @@ use swarm_protocol::{
     proxy::{KeyedCertificate, ProxyConfig, Readiness, RoutedTask, ToProxy},
 };
 use swarm_testkit::{bin_dir, until};
-use swarm_types::{NetworkAttachmentConfig, NetworkId, NodeId, ServiceId, ServiceSpec, TaskId};
+use swarm_types::{NetworkAttachmentConfig, NetworkId, NodeId, ProxySpec, ServiceId, ServiceSpec, TaskId};
 use tempfile::TempDir;
 
 const HOSTS: u128 = 500;
@@ -27,10 +27,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const HAPROXY_DEFAULTS: &str = "maxconn 6000\ndefaults\nmode http\ntimeout client 180s\ntimeout server 180s\ntimeout connect 5s";
 
 #[derive(Clone, Copy)]
-pub(super) enum Product {
+pub(super) enum Product<'a> {
     Traefik,
     Haproxy,
     Swarm,
+    /// The directory of an earlier build.
+    Baseline(&'a Path),
 }
 
 /// Kills its process when dropped.
@@ -62,15 +64,17 @@ impl Drop for Server {
 pub(super) struct Site {
     pub http_port: u16,
     pub https_port: u16,
-    task_port: u16,
+    pub task_port: u16,
+    /// The address of its HTTPS port.
+    pub traefik_address: Ipv4Addr,
+    pub spec: ProxySpec,
     certificate: KeyedCertificate,
     client: Arc<rustls::ClientConfig>,
     directory: TempDir,
-    _task: Server,
 }
 
 impl Site {
-    pub(super) fn start() -> Result<Self> {
+    pub(super) fn new() -> Result<Self> {
         // Outside the range of outgoing connections, which could take a port between two rounds.
         let free: Vec<u16> = (20_000..30_000).filter(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).take(3).collect();
         let [http_port, https_port, task_port] = free[..].try_into().context("too few free ports")?;
@@ -82,10 +86,23 @@ impl Site {
         roots.add(cert.der().clone())?;
         let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
         let client = Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth());
+        Ok(Self {
+            http_port,
+            https_port,
+            task_port,
+            traefik_address: Ipv4Addr::LOCALHOST,
+            spec: ProxySpec::default(),
+            certificate,
+            client,
+            directory,
+        })
+    }
+
+    pub(super) fn start_task(&self) -> Result<Server> {
+        let task_port = self.task_port;
         let response = format!("http-request return content-type text/plain string {}", "x".repeat(100));
         let config = format!("global\nnbthread 1\n{HAPROXY_DEFAULTS}\nfrontend task\nbind 127.0.0.1:{task_port}\n{response}\n");
-        let task = Server::spawn_haproxy(directory.path(), "task.cfg", &config)?;
-        Ok(Self { http_port, https_port, task_port, certificate, client, directory, _task: task })
+        Server::spawn_haproxy(self.directory.path(), "task.cfg", &config)
     }
 
     /// Returns the open connection after a successful response.
@@ -100,11 +117,12 @@ impl Site {
         Ok(stream.sock)
     }
 
-    pub(super) fn start_proxy(&self, product: Product) -> Result<Server> {
+    pub(super) fn start_proxy(&self, product: Product<'_>) -> Result<Server> {
         let server = match product {
             Product::Traefik => self.start_traefik(),
             Product::Haproxy => self.start_haproxy(),
-            Product::Swarm => self.start_ours(),
+            Product::Swarm => self.start_ours(&bin_dir()?),
+            Product::Baseline(programs) => self.start_ours(programs),
         }?;
         until("the first response", TIMEOUT, || self.request_by_tls())?;
         Ok(server)
@@ -123,7 +141,7 @@ impl Site {
         let mut command = Command::new("traefik");
         command.args(["--global.checknewversion=false", "--providers.file.filename=routes.yml", "--metrics.prometheus.entrypoint=web"]);
         command.arg(format!("--entrypoints.web.address=127.0.0.1:{}", self.http_port));
-        command.arg(format!("--entrypoints.websecure.address=127.0.0.1:{}", self.https_port));
+        command.arg(format!("--entrypoints.websecure.address={}:{}", self.traefik_address, self.https_port));
         Server::spawn(command.current_dir(&self.directory))
     }
 
@@ -140,9 +158,9 @@ impl Site {
         Server::spawn_haproxy(self.directory.path(), "proxy.cfg", &config)
     }
 
-    fn start_ours(&self) -> Result<Server> {
+    fn start_ours(&self, programs: &Path) -> Result<Server> {
         let socket = self.directory.path().join("proxy.sock");
-        let mut command = Command::new(bin_dir()?.join("swarm-proxy"));
+        let mut command = Command::new(programs.join("swarm-proxy"));
         command.args([format!("--http-port={}", self.http_port), format!("--https-port={}", self.https_port)]);
         let server = Server::spawn(command.args(["--launch-id=bench", "--control-socket"]).arg(&socket))?;
         let update = ToProxy::Update { seq: 1, delta: self.build_config()?.changes_since(&ProxyConfig::default()) };
@@ -155,8 +173,7 @@ impl Site {
     }
 
     fn build_config(&self) -> Result<ProxyConfig> {
-        let mut config = ProxyConfig::default();
-        Arc::make_mut(&mut config.spec).max_connections_per_client = 6000;
+        let mut config = ProxyConfig { spec: Arc::new(self.spec.clone()), ..ProxyConfig::default() };
         config.certificates.insert("*.bench.test".into(), Arc::new(self.certificate.clone()));
         let mut specs = Vec::new();
         for (id, name) in names() {

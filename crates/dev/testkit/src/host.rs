@@ -16,7 +16,7 @@ use crate::daemon::{bin_dir, spawn_daemon, tail};
 use crate::dockerd::Dockerd;
 use crate::guard::TESTBED_VARIABLE;
 use crate::http::{Request, Response};
-use crate::network::switch::{Switch, connect_from, netns_path};
+use crate::network::switch::{Switch, connect_from, enter, netns_path};
 use crate::output::{Output, run};
 use crate::process::{self, Process};
 use crate::tools::{DockerRelease, default_docker_client};
@@ -190,6 +190,11 @@ impl Host {
         stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
         stream.set_write_timeout(Some(HTTP_TIMEOUT))?;
         request.send(stream, "docker")
+    }
+
+    /// Runs `work` on a thread in the host's network namespace. Its threads and processes inherit the namespace.
+    pub fn run_in_netns<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        enter(&netns_path(&self.name), || Ok(work()))?
     }
 
     /// Opens a TCP connection from this host.

@@ -14,7 +14,7 @@ use crate::host::{HTTP_TIMEOUT, Host};
 use crate::http::{Request, Response};
 use crate::images;
 use crate::network::capture::Capture;
-use crate::network::switch::{Switch, connect_from, netns_path};
+use crate::network::switch::{Switch, connect_from, enter, netns_path};
 use crate::output::run;
 
 /// The number of a testbed selects the third byte of its addresses.
@@ -104,6 +104,11 @@ impl Testbed {
     #[must_use]
     pub fn outside_netns(&self) -> PathBuf {
         netns_path(&self.switch.netns())
+    }
+
+    /// Like [`Host::run_in_netns`], outside the cluster.
+    pub fn run_outside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        enter(&self.outside_netns(), || Ok(work()))?
     }
 
     /// Opens a TCP connection to a host from outside the cluster.
