@@ -82,6 +82,7 @@ async fn forwardauth_asks_by_http1_for_a_grpc_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn a_route_keeps_its_path_unless_that_could_skip_a_guard() {
     let port = serve(|request| respond_as_task("app", request)).await;
     let labels = [

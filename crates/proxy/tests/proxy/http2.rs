@@ -45,6 +45,7 @@ async fn only_a_request_that_reaches_a_task_gets_status_100() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn a_query_reaches_the_task_as_with_http1() {
     let proxy = start_app(&[1]).await;
     serve_echo(&proxy, 1).await;
