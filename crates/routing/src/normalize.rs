@@ -64,14 +64,14 @@ pub(crate) fn comparable_path(path: &str) -> Cow<'_, str> {
 
 /// Returns the other paths that an application may read in a normalized path.
 ///
-/// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some resolve `..` afterwards.
+/// Applications decode reserved characters, drop `;parameters` and take `\` for `/`. Some then drop a host or resolve `..`.
 pub(crate) fn alternative_paths(path: &str) -> Vec<String> {
     if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
         return Vec::new();
     }
     let mut paths = vec![comparable_path(path).into_owned()];
     add_readings(&mut paths, &DECODING_STEPS);
-    add_readings(&mut paths, &[|path| resolve_segments(path).into_owned()]);
+    add_readings(&mut paths, &[drop_authority, |path| resolve_segments(path).into_owned()]);
     paths.split_off(1)
 }
 

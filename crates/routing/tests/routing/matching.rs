@@ -34,6 +34,7 @@ fn each_spelling_of_a_guarded_path_meets_the_guard() {
     for path in ["/%6Fne", "//one", "/x/../one", "/x/%2e%2E/one", "/one%2fx", "/%2Fone", "/one;v=1", "/one%5Cx", "/x%2F..%2Fone"] {
         assert_eq!(cluster.outcome(&format!("a.test{path}")), "one", "{path}");
     }
+    assert_eq!(cluster.outcome("a.test/%2Fx/one"), "one");
     assert_eq!(cluster.outcome("a.test/group%2Fone;v=1"), "open");
     assert_eq!(cluster.outcome("a.test/one/..%2Ftwo"), "404");
 }
