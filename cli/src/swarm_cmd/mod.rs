@@ -178,6 +178,14 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
         print_unlock_instructions(cli).await?;
     }
     warn_of_setup_problems(cli).await;
+    if request.force_new_cluster { Ok(()) } else { confirm_encryption(&args.spec, cli).await }
+}
+
+/// An older manager ignores `--encrypt` and applies the other flags. Call this last, so that the operator still gets a new unlock key.
+async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
+    if flags.encrypt == Some(true) && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true) {
+        return Err("encryption stays off; upgrade all nodes to release 0.2 or later, and run `swarm update --encrypt=on`".into());
+    }
     Ok(())
 }
 
@@ -280,15 +288,11 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     args.spec.merge(&mut spec, &swarm.tls_info.trust_root);
     let spec = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&spec)).await?;
-    // An older leader ignores the setting.
-    if args.spec.encrypt == Some(true) && cli.api.get::<Swarm>("/swarm").await?.spec.encrypt_data_path != Some(true) {
-        return Err("encryption stays off, because it needs release 0.2 or later on all nodes; upgrade them".into());
-    }
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
     if args.spec.autolock == Some(true) && !was_locked {
         print_unlock_instructions(cli).await?;
     }
-    Ok(())
+    confirm_encryption(&args.spec, cli).await
 }
