@@ -182,7 +182,7 @@ const LABELS: &[Label] = &[
         parse: |_, value| value.parse::<bool>().ok().map(drop),
     },
     route_label(ROUTE_LABEL),
-    Label { since: Release::new(0, 2), ..route_label("swarm.route.keep-path") },
+    Label { since: Release::V0_2, ..route_label("swarm.route.keep-path") },
     route_label("swarm.route.middlewares"),
     route_label("swarm.route.protocol"),
     route_label("swarm.route.sticky"),
