@@ -178,9 +178,9 @@ impl Supervisor {
                     }
                     return RunOutcome::Stopped;
                 }
-                code = process.wait_for_exit() => {
+                () = process.wait_for_exit() => {
                     process.remove_socket();
-                    return match code {
+                    return match process.exit_code().await {
                         Some(code) if code == i32::from(EXIT_NOT_MEMBER) => RunOutcome::NotMember,
                         Some(code) => RunOutcome::Failed(with_log(format!("the manager ended with exit code {code}"), &log)),
                         None => RunOutcome::Failed(with_log("the manager was ended by a signal".to_owned(), &log)),

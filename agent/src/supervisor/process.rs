@@ -166,19 +166,24 @@ impl ManagerProcess {
         program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).is_some_and(|path| Path::new(path).exists())
     }
 
-    /// Returns the exit code if it is known. Cancel-safe.
-    pub(super) async fn wait_for_exit(&mut self) -> Option<i32> {
+    /// Returns at once after the exit, so it is cancel-safe.
+    pub(super) async fn wait_for_exit(&mut self) {
         match &mut self.child {
-            Some(child) => child.wait().await.inspect_err(|error| tracing::warn!(%error, "could not wait for the manager")).ok()?.code(),
+            // `exit_code` gets the same result.
+            Some(child) => drop(child.wait().await),
             None => {
                 while self.identity.is_alive() {
                     sleep(EXIT_POLL_INTERVAL).await;
                 }
-                match &self.unit {
-                    Some(unit) => unit.exit_code(self.identity.pid).await,
-                    None => None,
-                }
             }
+        }
+    }
+
+    /// Returns the code of the exited process, if it is known. systemd may take seconds to tell it.
+    pub(super) async fn exit_code(&mut self) -> Option<i32> {
+        match &mut self.child {
+            Some(child) => child.wait().await.inspect_err(|error| tracing::warn!(%error, "could not wait for the manager")).ok()?.code(),
+            None => self.unit.as_ref()?.exit_code(self.identity.pid).await,
         }
     }
 
@@ -191,7 +196,9 @@ impl ManagerProcess {
             self.identity.signal(Signal::SIGKILL);
             self.wait_for_exit().await;
         }
-        tracing::info!(after_ms = started_at.elapsed().as_millis(), "the manager stopped");
+        // systemd ignores a start until it has noticed the exit.
+        let code = self.exit_code().await;
+        tracing::info!(code, after_ms = started_at.elapsed().as_millis(), "the manager stopped");
         self.remove_socket();
     }
 

@@ -10,15 +10,8 @@ use std::{
     process::Stdio,
     time::Duration,
 };
-use tokio::{
-    process::Command,
-    time::{sleep, timeout},
-};
+use tokio::{process::Command, time::sleep};
 
-/// Time limit for one `systemctl` command. A start can wait for other units while the host boots or shuts down.
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
-/// systemd records the exit of a process within this time.
-const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// `ExecMainCode` of a process that exited, as opposed to one that a signal killed.
 const EXITED: i32 = 1;
@@ -41,8 +34,6 @@ pub(super) enum UnitError {
     },
     #[error("could not run systemctl")]
     Run(#[source] io::Error),
-    #[error("systemd did not respond within {} s", SYSTEMCTL_TIMEOUT.as_secs())]
-    Timeout,
     #[error("systemctl {command}: {reason}")]
     Refused { command: String, reason: String },
 }
@@ -66,23 +57,20 @@ impl Unit {
 
     /// Returns the exit code of the unit's process `pid`, which has ended. `None`: a signal killed it, or the unit runs another process now.
     pub(super) async fn exit_code(&self, pid: i32) -> Option<i32> {
-        let recorded = async {
-            loop {
-                match self.main_process().await {
-                    // systemd has not recorded the end yet.
-                    Ok((main, 0, _)) if main == pid => sleep(EXIT_POLL_INTERVAL).await,
-                    Ok((main, EXITED, status)) if main == pid => return Some(status),
-                    // systemd unloads a unit whose process exited with code 0.
-                    Ok((0, ..)) => return Some(0),
-                    Ok(_) => return None,
-                    Err(error) => {
-                        tracing::warn!(error = crate::chain(&error), "could not read the manager's exit code");
-                        return None;
-                    }
+        loop {
+            match self.main_process().await {
+                // systemd has not recorded the end yet.
+                Ok((main, 0, _)) if main == pid => sleep(EXIT_POLL_INTERVAL).await,
+                Ok((main, EXITED, status)) if main == pid => return Some(status),
+                // systemd unloads a unit whose process exited with code 0.
+                Ok((0, ..)) => return Some(0),
+                Ok(_) => return None,
+                Err(error) => {
+                    tracing::warn!(error = crate::chain(&error), "could not read the manager's exit code");
+                    return None;
                 }
             }
-        };
-        timeout(EXIT_RECORD_TIMEOUT, recorded).await.unwrap_or_default()
+        }
     }
 
     /// Returns `ExecMainPID`, `ExecMainCode` (zero while the process runs) and `ExecMainStatus`.
@@ -92,10 +80,11 @@ impl Unit {
         Ok((value("ExecMainPID"), value("ExecMainCode"), value("ExecMainStatus")))
     }
 
+    /// Has no time limit, because a start waits for other units while the host boots.
     async fn systemctl(&self, args: &[&str]) -> Result<String, UnitError> {
         let mut command = Command::new("systemctl");
         command.args(args).arg(&self.name).stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(SYSTEMCTL_TIMEOUT, command.output()).await.map_err(|_| UnitError::Timeout)?.map_err(UnitError::Run)?;
+        let output = command.output().await.map_err(UnitError::Run)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }

@@ -398,6 +398,8 @@ start)
 	until [ -s pid ]; do sleep 0.01; done
 	;;
 show)
+	# A slow host needs longer than the interval at which the agent polls the manager.
+	sleep 1.2
 	printf 'ExecMainPID=%s\nExecMainCode=%s\nExecMainStatus=3\n' "$(cat pid)" "$([ -e "/proc/$(cat pid)" ]; echo $?)"
 	;;
 esac
