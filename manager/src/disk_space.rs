@@ -6,7 +6,10 @@
 //! The operator must be able to recover by removing objects. So additions are rejected first, while the next snapshot still fits, and
 //! removals last. A snapshot of the smaller state then frees the space (`raft/snapshot/compaction.rs`).
 //!
-//! With a full disk, a follower accepts heartbeats but no entries, a leader transfers leadership, and a starting manager waits.
+//! Another program may take the whole reserve. Removals then use the blocks that the log has allocated in advance ([`LogReserve`]).
+//!
+//! With a full disk a leader transfers leadership. When those blocks are gone too, a follower accepts heartbeats but no entries, and a
+//! starting manager waits.
 
 use nix::sys::statvfs::statvfs;
 use std::{
@@ -17,6 +20,7 @@ use std::{
     },
     time::Duration,
 };
+use swarm_raftlog::LogReserve;
 use swarm_state::{Batch, Change, Key, Object};
 use swarm_types::{Actor, TaskState, Version};
 
@@ -32,9 +36,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub enum WriteClass {
     /// Objects that an operator creates or updates.
     Addition,
-    /// Consequences of earlier decisions: tasks, task statuses, nodes, Raft members, and snapshots from the leader.
+    /// Consequences of earlier decisions: tasks, new nodes, Raft members, and snapshots from the leader.
     Maintenance,
-    /// Removals, and entries from the leader, which may be removals.
+    /// Removals, and what they may wait for: the statuses of tasks and nodes, and entries from the leader.
     Removal,
     /// Opening the log, and writing the snapshot that frees the space of removed objects.
     Recovery,
@@ -59,9 +63,10 @@ impl WriteClass {
         let is_incidental = |change: &Change| matches!(change.key(), Key::AuditRecord | Key::StackPolicy(_));
         let changes =
             || batch.changes.iter().enumerate().filter(|(at, change)| *at == 0 || !is_incidental(change)).map(|(_, change)| change);
+        let is_report = batch.by == Actor::Agent || changes().all(|change| matches!(change.key(), Key::Node(_)));
         if batch.by == Actor::Operator && changes().any(is_addition) {
             Self::Addition
-        } else if batch.changes.is_empty() || (changes().any(is_removal) && !changes().any(creates)) {
+        } else if batch.changes.is_empty() || ((is_report || changes().any(is_removal)) && !changes().any(creates)) {
             // The planner may have to store an empty batch before it plans removals.
             Self::Removal
         } else {
@@ -127,14 +132,38 @@ impl DiskSpace {
         let total = disk.blocks() * unit;
         let snapshot = if write_class == WriteClass::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
         let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4 * write_class.reserved_quarters() + snapshot;
-        if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
+        let fits =
+            free >= reserve.saturating_add(bytes) || write_class == WriteClass::Removal && LogReserve::new(&self.dir).has_space_for(bytes);
+        if fits { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
+    }
+
+    /// Keeps the reserve of the open log filled. Runs until dropped.
+    pub async fn refill_log_reserve(self) {
+        loop {
+            // Between these two limits the free space is needed for the snapshot that frees more.
+            let is_due = self.check(WriteClass::Addition, 0).is_ok() || self.check(WriteClass::Recovery, 0).is_err();
+            let reserve = LogReserve::new(&self.dir);
+            if is_due
+                && let Ok(Err(error)) = crate::blocking::run(move || reserve.refill()).await
+                && !is_full(&error)
+            {
+                tracing::warn!(%error, "could not reserve disk space for the log; a full disk would also reject removals");
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
     }
 
     /// Waits for enough space to open the log. Starting on a full disk would cause a crash loop.
     pub async fn wait_for_space(&self) {
         let mut is_logged = false;
+        let mut had_space = false;
         while let Err(error) = self.check(WriteClass::Recovery, 0) {
-            if !is_logged {
+            // The space must stay free for one interval, because a program that takes it during the start can damage the log.
+            let has_space = LogReserve::new(&self.dir).release_ballast().is_ok();
+            if std::mem::replace(&mut had_space, has_space) && has_space {
+                return;
+            }
+            if !has_space && !is_logged {
                 tracing::error!(%error, "this manager waits for disk space before it starts");
                 is_logged = true;
             }
@@ -241,7 +270,7 @@ mod tests {
         let write_class = |by, changes| WriteClass::of(&Batch { by, guards: vec![], changes });
         assert_eq!(write_class(Actor::Operator, vec![Change::create(config.clone())]), WriteClass::Addition);
         assert_eq!(write_class(Actor::Operator, vec![Change::delete(&config)]), WriteClass::Removal);
-        assert_eq!(write_class(Actor::Operator, vec![Change::update(node.clone())]), WriteClass::Maintenance);
+        assert_eq!(write_class(Actor::Operator, vec![Change::create(node.clone())]), WriteClass::Maintenance);
         assert_eq!(write_class(Actor::Planner, vec![Change::delete(&config), Change::create(node)]), WriteClass::Maintenance);
         assert_eq!(write_class(Actor::Planner, vec![]), WriteClass::Removal);
     }

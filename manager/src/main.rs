@@ -1,9 +1,11 @@
 //! The `swarm-manager` binary: sets up logging, CPU priority and the file limit, then runs the daemon.
 
+#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     fs,
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write as _},
     process::ExitCode,
 };
 use swarm_logging::RepeatFilter;
@@ -30,14 +32,14 @@ fn main() -> ExitCode {
     let config = match Config::from_args() {
         Ok(config) => Config { web_files: WEB_FILES, ..config },
         Err(error) => {
-            eprintln!("swarm-manager: could not read the file of arguments: {error}");
+            writeln!(io::stderr(), "swarm-manager: could not read the file of arguments: {error}").ok();
             return ExitCode::from(125);
         }
     };
     let filter = match format!("{},openraft=warn,sled=warn,h2=warn", config.log_level).parse::<Targets>() {
         Ok(filter) => filter,
         Err(error) => {
-            eprintln!("invalid --log-level {:?}: {error}", config.log_level);
+            writeln!(io::stderr(), "invalid --log-level {:?}: {error}", config.log_level).ok();
             return ExitCode::from(125);
         }
     };
@@ -61,7 +63,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("could not start the runtime: {error}");
+            writeln!(io::stderr(), "could not start the runtime: {error}").ok();
             return ExitCode::FAILURE;
         }
     };
@@ -75,7 +77,7 @@ fn main() -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             // The last line is plain text in every log format, because the agent shows it to the operator.
-            eprintln!("swarm-manager: {error:#}");
+            writeln!(io::stderr(), "swarm-manager: {error:#}").ok();
             ExitCode::FAILURE
         }
     }

@@ -1,7 +1,9 @@
 //! The `swarm-proxy` binary: parses the flags and runs the proxy.
 
+#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+
 use clap::Parser as _;
-use std::process::ExitCode;
+use std::{io::Write as _, process::ExitCode};
 use swarm_proxy::Flags;
 use swarm_types::error_chain::chain;
 use tracing_subscriber::prelude::*;
@@ -19,7 +21,7 @@ fn main() -> ExitCode {
     match swarm_proxy::run(&flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("swarm-proxy: {}", chain(&error));
+            writeln!(std::io::stderr(), "swarm-proxy: {}", chain(&error)).ok();
             ExitCode::FAILURE
         }
     }

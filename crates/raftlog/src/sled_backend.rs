@@ -35,7 +35,7 @@ use mark::{Mark, MarkFile, fingerprint};
 use value_log::{Location, ValueLog};
 
 /// sled's unit of allocation and reuse. It cannot change for an existing database.
-const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const SEGMENT_BYTES: usize = 4 * 1024 * 1024;
 /// Value bytes that may change between two syncs of sled itself.
 const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 /// The cost of a change in sled's log besides its value: key, page header, and a share of an index node.
@@ -48,7 +48,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 /// The free disk space required to open the database. sled writes its recovery snapshot on every start. If the disk fills during that
 /// write, the database may never open again (measured: once in five rounds).
-const FREE_BYTES_TO_OPEN: usize = 4 * 1024 * 1024;
+pub(crate) const FREE_BYTES_TO_OPEN: usize = 4 * 1024 * 1024;
 /// Keys deleted by one step of purging: 2 to 4 ms.
 const PURGE_KEYS_PER_STEP: usize = 512;
 /// Keys collected at once during a truncation.

@@ -166,6 +166,7 @@ async fn start(
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
     let planner_metrics = PlannerMetrics::default();
     loops.spawn("volumes", crate::volume_loop::run(store.clone(), Arc::new(handlers.streams.clone()), context.move_progress.clone()));
+    loops.spawn("log reserve", raft.disk_space.clone().refill_log_reserve());
     loops.spawn("deployer", api::run_deployer(context.clone()));
     let local = control::router(control).merge(metrics::router(
         raft.clone(),

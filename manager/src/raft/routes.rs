@@ -101,13 +101,14 @@ impl From<ImpossibleMessage> for CallError {
 }
 
 /// Checks that all entries can be applied. Any other entry would stop this manager once it commits.
-async fn decode_entries(entries: &[Entry<TypeConfig>]) -> Result<(), CallError> {
+/// Returns their size in bytes.
+async fn decode_entries(entries: &[Entry<TypeConfig>]) -> Result<usize, CallError> {
     let proposals =
         entries.iter().filter_map(|entry| if let EntryPayload::Normal(proposal) = &entry.payload { Some(proposal) } else { None });
     let proposals: Vec<Proposal> = proposals.cloned().collect();
-    let is_slow = proposals.iter().any(Proposal::is_compressed)
-        || proposals.iter().map(Proposal::byte_count).sum::<usize>() > INLINE_DECODE_BYTES_MAX;
-    let decode = move || proposals.iter().try_for_each(Proposal::decode);
+    let bytes = proposals.iter().map(Proposal::byte_count).sum();
+    let is_slow = proposals.iter().any(Proposal::is_compressed) || bytes > INLINE_DECODE_BYTES_MAX;
+    let decode = move || proposals.iter().try_for_each(Proposal::decode).map(|()| bytes);
     let bad = |error: &dyn std::fmt::Display| CallError::new(StatusCode::BAD_REQUEST, error.to_string());
     if is_slow { blocking::run(decode).await.map_err(|error| bad(&error))? } else { decode() }.map_err(|error| bad(&error))
 }
@@ -124,9 +125,9 @@ pub async fn append(
 ) -> RaftResponse<AppendEntriesResponse<u64>> {
     require_active_target(&routes, &to)?;
     require_member(&routes, &peer, &rpc.vote)?;
-    decode_entries(&rpc.entries).await?;
+    let bytes = decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
-    match routes.node.disk_space.check(WriteClass::Removal, 0) {
+    match routes.node.disk_space.check(WriteClass::Removal, bytes as u64) {
         Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
         _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await)),
     }

@@ -9,11 +9,14 @@
 //! - Each process starts a new file, so it never appends to a write that failed.
 //! - A file number is never used twice, because a crash can restore the location of a purged record.
 
+use std::cell::LazyCell;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+
+use nix::sys::statvfs::statvfs;
 
 use crate::LogError;
 use crate::backend::StoredRecord;
@@ -79,7 +82,12 @@ impl ValueLog {
 
     /// Makes the large records durable with one sync. Returns for each record the one that replaces it in sled, or `None` for a small one.
     pub(super) fn append(&self, records: &[StoredRecord]) -> Result<Vec<Option<StoredRecord>>, LogError> {
-        let is_stored_here = |record: &StoredRecord| record.bytes.len() >= LARGE_BYTES_MIN || record.bytes.len() == LOCATION_BYTES;
+        // Only sled's file has a reserve for a full disk.
+        let has_space = LazyCell::new(|| {
+            !statvfs(&self.dir).is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() * disk.fragment_size() < FILE_BYTES_MAX)
+        });
+        let is_stored_here =
+            |record: &StoredRecord| record.bytes.len() >= LARGE_BYTES_MIN && *has_space || record.bytes.len() == LOCATION_BYTES;
         let mut replacements = vec![None; records.len()];
         if !records.iter().any(is_stored_here) {
             return Ok(replacements);

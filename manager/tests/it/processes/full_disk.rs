@@ -52,9 +52,10 @@ async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
         manager.write("again", b"content");
         assert!(manager.is_running() && !manager.printed().contains("cannot continue"), "{}", manager.printed());
 
-        // After a restart on a completely full disk the manager waits instead of crash-looping.
-        let filler = fill(&mount, 0);
+        // After a restart without the ballast, the manager waits on a completely full disk instead of crash-looping.
         manager.kill();
+        fs::remove_file(manager.state().join("ballast")).unwrap();
+        let filler = fill(&mount, 0);
         manager.start();
         until("the manager logs that it waits", || manager.printed().contains("waits for disk space").then_some(()));
         assert!(manager.is_running());
@@ -140,7 +141,9 @@ async fn followers_with_full_disks_fail_writes_in_time_and_lose_nothing() {
         world.managers[0].write("before", b"content");
         let filler = fill(&mount, 8 << 20);
         let leader = world.leader();
-        let text = refusal(&world.managers[leader], "refused").expect("no quorum has disk space");
+        // The followers first use up the reserves of their logs.
+        let write = |n| world.managers[leader].try_write(&format!("c{n}"), &[7; 900_000]).unwrap();
+        let (_, text) = (0..50).map(write).find(|(status, _)| *status != 201).expect("no quorum has disk space");
         println!("refused: {text}");
         assert!(world.managers.iter_mut().all(Manager::is_running));
         fs::remove_file(&filler).unwrap();
