@@ -44,7 +44,7 @@ fi
 rm -rf "$out"
 install -D -t "$root/usr/bin" "$bin_dir/swarm" "$bin_dir/swarm-agent" "$bin_dir/swarm-manager" "$bin_dir/swarm-proxy"
 install -D -t "$root/usr/lib/swarm" packaging/lifecycle.sh
-install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/swarm-*
+install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/swarm-* packaging/systemd/swarm.slice
 install -D -m 644 -t "$root/usr/lib/tmpfiles.d" packaging/systemd/swarm.conf
 install -D -m 644 packaging/systemd/sysusers.conf "$root/usr/lib/sysusers.d/swarm.conf"
 install -D -m 644 -t "$root/usr/share/doc/swarm" README.md CHANGELOG.md LICENSE

@@ -14,7 +14,7 @@ macro_rules! packaging_file {
 }
 
 /// `scripts/packages.sh` has the same paths.
-const FILES: [(&str, &str); 11] = [
+const FILES: [(&str, &str); 12] = [
     ("install.sh", packaging_file!("install.sh")),
     ("etc/needrestart/conf.d/swarm.conf", packaging_file!("needrestart.conf")),
     ("etc/swarm/agent.toml", packaging_file!("agent.toml")),
@@ -24,6 +24,7 @@ const FILES: [(&str, &str); 11] = [
     ("usr/lib/systemd/system/swarm-backup.service", packaging_file!("systemd/swarm-backup.service")),
     ("usr/lib/systemd/system/swarm-backup.timer", packaging_file!("systemd/swarm-backup.timer")),
     ("usr/lib/systemd/system/swarm-manager.service", packaging_file!("systemd/swarm-manager.service")),
+    ("usr/lib/systemd/system/swarm.slice", packaging_file!("systemd/swarm.slice")),
     ("usr/lib/sysusers.d/swarm.conf", packaging_file!("systemd/sysusers.conf")),
     ("usr/lib/tmpfiles.d/swarm.conf", packaging_file!("systemd/swarm.conf")),
 ];
