@@ -1,8 +1,10 @@
 //! HTTP/1.1 client for the two local servers: dockerd and the manager's private socket.
 
 mod long_query;
+mod patience;
 
 pub(crate) use long_query::LongQuery;
+pub(crate) use patience::{ENGINE_REQUEST_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs};
 pub(crate) use swarm_rpc::node_stream::ByteStream;
 
 use bytes::Bytes;

@@ -1,12 +1,17 @@
 //! The `swarm-agent` binary: parses the flags and runs the daemon.
 
+#![deny(clippy::print_stderr, clippy::print_stdout, reason = "the macros panic while the disk is full")]
+
 use clap::Parser as _;
-use std::process::ExitCode;
+use std::{io::Write as _, process::ExitCode};
 use swarm_agent::{
     chain,
     config::Flags,
     daemon,
-    network::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_standby, start_standby},
+    network::{
+        DNS_STANDBY_SUBCOMMAND, STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_dns_standby, run_standby,
+        start_standby,
+    },
 };
 
 fn main() -> ExitCode {
@@ -21,6 +26,11 @@ fn main() -> ExitCode {
     {
         return outcome(start_standby(state_dir.as_ref(), socket.as_ref()));
     }
+    if let [_, word, state_dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && word == DNS_STANDBY_SUBCOMMAND
+    {
+        return outcome(run_dns_standby(state_dir.as_ref()));
+    }
     let flags = Flags::parse();
     let is_clean_up = flags.clean_up;
     match flags.config() {
@@ -34,7 +44,7 @@ fn outcome(result: Result<(), impl std::error::Error>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("swarm-agent: {}", chain(&error));
+            writeln!(std::io::stderr(), "swarm-agent: {}", chain(&error)).ok();
             ExitCode::FAILURE
         }
     }

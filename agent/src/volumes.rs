@@ -21,8 +21,6 @@ use tokio_util::io::SyncIoBridge;
 /// Each operation occupies a thread. Further ones wait.
 const OPERATIONS_MAX: usize = 32;
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
-/// The engine responds to the removal of a volume after it has deleted the files.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone)]
@@ -59,7 +57,7 @@ struct VolumeEngine(Endpoint);
 
 impl VolumeEngine {
     fn fetch<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<Option<T>, VolumeError> {
-        wait_for_json(backend::fetch(&self.0, method, path, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX))
+        wait_for_json(backend::fetch_from_engine(&self.0, method, path, RESPONSE_BYTES_MAX))
     }
 
     fn list<T: DeserializeOwned>(&self, path: &str, filters: &str) -> Result<T, VolumeError> {
@@ -79,7 +77,7 @@ impl Engine for VolumeEngine {
 
     fn create_volume(&self, name: &str, labels: &Labels) -> Result<EngineVolume, VolumeError> {
         let body = json!({"Name": name, "Driver": "local", "Labels": labels});
-        wait_for_json(backend::post_json(&self.0, "/volumes/create", &body, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX))?
+        wait_for_json(backend::post_json(&self.0, "/volumes/create", &body, backend::ENGINE_REQUEST_TIMEOUT, RESPONSE_BYTES_MAX))?
             .ok_or_else(invalid_response)
     }
 

@@ -1,7 +1,9 @@
 //! Polls the engine for the node description, and decides when the engine counts as down.
 //!
 //! A node whose engine is down closes its session, so its tasks start on other nodes. With `live-restore` the node keeps its tasks and only
-//! receives no new ones. A node also has no session while its engine cannot reach the agent's network driver.
+//! receives no new ones. The same holds for an engine that is slow but answers pings.
+//!
+//! A node also has no session while its engine cannot reach the agent's network driver.
 
 use crate::{
     chain,
@@ -14,11 +16,14 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use swarm_types::{GenericResource, Labels, NodeDescription};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 /// A busy engine has the rest of [`ENGINE_TIMEOUT`] to respond.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// The engine starts processes for a description. So the pause after a slow one is this many times as long, up to the maximum.
+const PAUSE_FACTOR: u32 = 10;
+const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An engine that restarts or upgrades responds sooner. After this time it has usually lost its containers, or it hangs and starts none.
@@ -39,39 +44,32 @@ pub(super) struct DescriptionLoop {
 }
 
 impl DescriptionLoop {
-    pub(super) async fn run(mut self) {
-        let mut last_response = Instant::now();
-        let mut is_failing = false;
+    pub(super) async fn run(self) {
+        let last_response = watch::Sender::new(Instant::now());
+        tokio::join!(self.refresh_description(&last_response), self.detect_silence(&last_response));
+    }
+
+    async fn refresh_description(&self, last_response: &watch::Sender<Instant>) {
+        let mut disconnects_rx = self.engine_disconnects_rx.clone();
+        let mut description_rx = self.description.subscribe();
+        let mut failing_since = None;
         let mut has_reconnected = false;
         loop {
-            let executor = Arc::clone(&self.executor);
-            let force = std::mem::take(&mut has_reconnected) || is_failing;
-            let mut described = std::pin::pin!(async move {
-                let description = executor.describe().await?;
-                executor.check_network_driver(force).await.map(|()| description)
-            });
-            let result = match timeout_at(last_response + ENGINE_TIMEOUT, &mut described).await {
-                Ok(result) => result,
-                Err(_) => {
-                    self.mark_engine_down();
-                    // An engine that recovers responds to the pending request.
-                    described.await
-                }
-            };
-            let pause = match result {
+            let force = std::mem::take(&mut has_reconnected) || failing_since.is_some();
+            let started_at = Instant::now();
+            let pause = match self.describe(force, failing_since.unwrap_or(started_at)).await {
                 Ok(description) => {
-                    if std::mem::take(&mut is_failing) {
+                    if failing_since.take().is_some() {
                         tracing::info!("the engine responds again");
                     }
-                    last_response = Instant::now();
+                    last_response.send_replace(Instant::now());
                     if send_if_changed(&self.driver_fault, String::new()) {
                         tracing::info!("the engine reaches the network driver again");
                     }
                     self.publish(description).await;
-                    REFRESH_INTERVAL
+                    (PAUSE_FACTOR * started_at.elapsed()).clamp(REFRESH_INTERVAL, REFRESH_INTERVAL_MAX)
                 }
                 Err(error @ ExecutorError::DriverUnreachable(_)) => {
-                    last_response = Instant::now();
                     if send_if_changed(&self.driver_fault, error.to_string()) {
                         tracing::error!(error = %chain(&error), "this node is not ready for tasks");
                     }
@@ -79,29 +77,64 @@ impl DescriptionLoop {
                     RETRY_INTERVAL
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut is_failing, true) {
+                    if *failing_since.get_or_insert(started_at) == started_at {
                         tracing::warn!(error = %chain(&error), "could not read the node description from the engine; retrying");
-                    }
-                    if last_response.elapsed() >= ENGINE_TIMEOUT {
-                        self.mark_engine_down();
                     }
                     RETRY_INTERVAL
                 }
             };
-            // Both are cancel-safe.
+            description_rx.mark_unchanged();
+            // All are cancel-safe.
             tokio::select! {
                 () = sleep(pause) => {}
-                Ok(()) = self.engine_disconnects_rx.changed() => has_reconnected = true,
+                Ok(()) = disconnects_rx.changed() => has_reconnected = true,
+                // The engine counts as down. It responds to the pending request as soon as it recovers.
+                _ = description_rx.changed() => {}
             }
+        }
+    }
+
+    async fn describe(&self, force: bool, due_since: Instant) -> Result<NodeDescription, ExecutorError> {
+        let mut described = std::pin::pin!(async {
+            let description = self.executor.describe().await?;
+            self.executor.check_network_driver(force).await.map(|()| description)
+        });
+        tokio::select! {
+            biased;
+            () = sleep_until(due_since + ENGINE_TIMEOUT) => self.mark_unresponsive(),
+            result = &mut described => return result,
+        }
+        described.await
+    }
+
+    /// Pings the engine while a description is late.
+    async fn detect_silence(&self, last_response: &watch::Sender<Instant>) {
+        loop {
+            let responded_at = *last_response.borrow();
+            sleep_until(Instant::now().max(responded_at + REFRESH_INTERVAL) + RETRY_INTERVAL).await;
+            let is_silent = || *last_response.borrow() == responded_at;
+            if !is_silent() {
+                continue;
+            }
+            // The agent itself may have been stalled, so each ping gets its full time.
+            if let Ok(Ok(())) = timeout(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL, self.executor.ping_engine()).await {
+                last_response.send_replace(Instant::now());
+            } else if is_silent() && responded_at.elapsed() >= ENGINE_TIMEOUT {
+                self.mark_engine_down();
+            }
+        }
+    }
+
+    fn mark_unresponsive(&self) {
+        let mark = |current: &mut NodeDescription| !std::mem::replace(&mut current.engine.unresponsive, true);
+        if self.description.send_if_modified(|current| current.as_mut().is_some_and(mark)) {
+            tracing::error!("the engine does not respond; this host gets no new tasks until it does");
         }
     }
 
     fn mark_engine_down(&self) {
         if self.executor.has_live_restore() {
-            let mark = |current: &mut NodeDescription| !std::mem::replace(&mut current.engine.unresponsive, true);
-            if self.description.send_if_modified(|current| current.as_mut().is_some_and(mark)) {
-                tracing::error!("the engine does not respond; this host gets no new tasks until it does");
-            }
+            self.mark_unresponsive();
         } else if self.description.send_if_modified(|current| current.take().is_some()) {
             tracing::error!("the engine is down; this node closes its session until the engine responds");
         }
@@ -154,12 +187,12 @@ mod tests {
     async fn seconds_until(current: &mut watch::Receiver<Option<NodeDescription>>, is_present: bool) -> u64 {
         let start = Instant::now();
         let changed = current.wait_for(|current| current.is_some() == is_present);
-        timeout_at(start + 10 * ENGINE_TIMEOUT, changed).await.expect("in time").expect("the loop runs");
+        timeout(10 * ENGINE_TIMEOUT, changed).await.expect("in time").expect("the loop runs");
         start.elapsed().as_secs()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hanging_engine_is_noticed_as_soon_as_a_stopped_one() {
+    async fn a_hanging_or_stopped_engine_is_down_and_a_slow_one_is_not() {
         let engine = Arc::new(FakeEngine::<()>::default());
         let (_gone, engine_disconnects_rx) = watch::channel(0);
         let (description, mut current) = watch::channel(None);
@@ -183,5 +216,11 @@ mod tests {
         assert!((30..=31).contains(&seconds_until(&mut current, false).await));
         engine.set_down(false);
         assert!(seconds_until(&mut current, true).await <= 1);
+
+        engine.state().describe_latency = Some(4 * ENGINE_TIMEOUT);
+        for is_unresponsive in [true, false] {
+            current.changed().await.expect("the loop runs");
+            assert_eq!(current.borrow().as_ref().expect("a slow engine is not down").engine.unresponsive, is_unresponsive);
+        }
     }
 }

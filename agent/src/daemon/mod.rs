@@ -165,7 +165,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let volumes = Volumes::new(config.docker_host.clone());
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
     let services =
-        NodeServices { networks: Some(networks), doctor: Some(doctor), images: Some(images), task_files, volumes: Some(volumes) };
+        NodeServices { networks: Some(networks.clone()), doctor: Some(doctor), images: Some(images), task_files, volumes: Some(volumes) };
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
     critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {
@@ -190,6 +190,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         // Tasks would fail without these loops. The next agent adopts the networks unchanged.
         _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
+    networks.hand_over_dns().await;
     stop.cancel();
     loops.close();
     if timeout(STOP_TIMEOUT, loops.wait()).await.is_err() {

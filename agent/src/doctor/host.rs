@@ -1,6 +1,6 @@
 //! Checks the engine, the kernel, the disks, the manager, the clock and the address of this host.
 
-use super::docker_swarm::check_swarm_mode;
+use super::{disk_usage::find_largest_user, docker_swarm::check_swarm_mode};
 use crate::{
     backend::{self, BackendError, Endpoint},
     blocking::run_blocking,
@@ -9,6 +9,7 @@ use crate::{
     identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
     supervisor,
 };
+use futures_util::future::join_all;
 use http::Method;
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
@@ -17,7 +18,7 @@ use std::{
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use swarm_dataplane::{KernelFeatures, Underlay};
 use swarm_pki::ClockFault;
@@ -46,15 +47,29 @@ pub(super) struct HostChecks {
 
 impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
+        let deadline = Instant::now() + ENGINE_TIMEOUT;
         let (info, kernel, manager) = tokio::join!(self.fetch_engine_info(), run_blocking(check_kernel), self.fetch_manager_warnings());
         let mut dirs = vec![self.state_dir.clone()];
         dirs.extend(info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from));
         // The engine's directory is absent if the engine runs in another mount namespace.
-        let disks: Vec<_> = run_blocking(move || dirs.iter().filter(|dir| dir.exists()).map(|dir| observe_disk(dir)).collect()).await;
+        dirs.retain(|dir| dir.exists());
+        let disks = join_all(dirs.into_iter().map(|dir| self.check_disk(dir, deadline))).await;
         let manager_dir = ManagerDir::new(&self.state_dir);
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
         let swarm_mode = Vec::from_iter(info.as_ref().ok().and_then(check_swarm_mode));
         [vec![info.map_or_else(|finding| *finding, |info| check_engine(&info))], swarm_mode, kernel, disks, manager, set_aside].concat()
+    }
+
+    async fn check_disk(&self, dir: PathBuf, deadline: Instant) -> Finding {
+        let path = dir.clone();
+        let mut finding = run_blocking(move || observe_disk(&path)).await;
+        if finding.severity != Severity::Ok
+            && let Some(largest) = find_largest_user(&self.engine, &dir, deadline).await
+        {
+            finding.message = format!("{}; {}", finding.message, largest.describe());
+            finding.advice = largest.advise();
+        }
+        finding
     }
 
     pub(super) async fn errors(&self) -> Vec<Finding> {
@@ -124,7 +139,7 @@ fn check_kernel() -> Vec<Finding> {
         Ok(()) => finding,
         Err(error) => Finding::error(&finding.check, chain(&error), advice),
     });
-    findings.into_iter().chain(check_bridges()).chain(check_egress()).collect()
+    findings.into_iter().chain(check_bridges().or_else(check_engine_rules)).chain(check_egress()).collect()
 }
 
 fn check_egress() -> Option<Finding> {
@@ -145,6 +160,14 @@ fn check_bridges() -> Option<Finding> {
         }
         Err(error) => Some(Finding::warning("firewall", chain(&error), "Check that `iptables -S` works")),
     }
+}
+
+/// The check `nft` reports a failure of that program.
+fn check_engine_rules() -> Option<Finding> {
+    const LOST: &str = "the firewall lacks the rules of dockerd; containers still reach the outside, but dockerd cannot publish ports or \
+        create bridges, and no longer separates its bridges";
+    const ADVICE: &str = "Drain the node and restart dockerd; remove `flush ruleset` from /etc/nftables.conf";
+    swarm_dataplane::observe_lost_engine_rules().ok()?.then(|| Finding::warning("firewall", LOST, ADVICE))
 }
 
 fn check_conntrack_usage(count: u64, max: u64) -> Finding {

@@ -71,6 +71,7 @@ pub struct ContainerConfig {
     pub restriction: Option<Arc<Restriction>>,
     /// The engine must not create these volumes.
     pub existing_volumes: BTreeMap<String, Timestamp>,
+    pub start_priority: swarm_protocol::StartPriority,
     /// See [`container_name`].
     pub name: String,
     /// All templates are expanded.
@@ -151,6 +152,7 @@ impl ContainerConfig {
             service_name: shared.service_name.clone(),
             stack: stack_of(&shared.service_labels).map(str::to_owned),
             existing_volumes: task.existing_volumes.clone(),
+            start_priority: task.start_priority,
             restriction: task.restriction.clone(),
             name: container_name(task, shared, node_id),
             spec,

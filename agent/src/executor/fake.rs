@@ -51,7 +51,7 @@ impl Hooks for () {
 #[derive(Default)]
 pub struct FakeEngine<H = ()> {
     state: Mutex<FakeState<H>>,
-    /// [`Executor::describe`] hangs while this is true.
+    /// [`Executor::describe`] and pings hang while this is true.
     pub hangs: watch::Sender<bool>,
 }
 
@@ -66,6 +66,7 @@ pub struct FakeState<H> {
     pub create_error: Option<String>,
     pub start_error: Option<String>,
     pub stop_hangs: bool,
+    pub describe_latency: Option<Duration>,
     /// Images are missing until a pull presents credentials.
     pub images_need_credentials: bool,
     /// The tasks whose secret and config files are missing, as after a reboot.
@@ -153,8 +154,17 @@ impl<H: Hooks> FakeEngine<H> {
 impl<H: Hooks> Executor for FakeEngine<H> {
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async move {
+            self.ping_engine().await?;
+            let latency = self.state().describe_latency;
+            futures_util::future::OptionFuture::from(latency.map(tokio::time::sleep)).await;
+            Ok(NodeDescription::default())
+        })
+    }
+
+    fn ping_engine(&self) -> ExecutorFuture<'_, ()> {
+        Box::pin(async move {
             self.hangs.subscribe().wait_for(|hangs| !hangs).await.expect("the engine owns the sender");
-            self.connect().map(|_| NodeDescription::default())
+            self.connect().map(drop)
         })
     }
 
@@ -185,7 +195,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
-    fn start<'a>(&'a self, _task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
+    fn start<'a>(&'a self, _task: TaskId, id: &'a ContainerId, _priority: swarm_protocol::StartPriority) -> ExecutorFuture<'a, ()> {
         Box::pin(async move {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Start, task).await?;

@@ -12,7 +12,9 @@ mod devices;
 pub mod docker;
 pub mod fake;
 pub mod files;
+mod process_exit;
 mod pull_failure;
+mod throttle;
 
 pub use crate::engine_error::{ExecutorError, ExecutorFuture};
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
@@ -21,10 +23,14 @@ pub use files::{FilesError, TaskFile, task_files};
 pub use pull_failure::PullFailure;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::join_all, stream::BoxStream};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::BoxStream,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
-use swarm_protocol::{LogOptions, proxy::RoutedTask};
+use swarm_protocol::{LogOptions, StartPriority, proxy::RoutedTask};
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
 
 /// The stream ends after an error.
@@ -33,6 +39,14 @@ pub type LogChunks = BoxStream<'static, Result<Bytes, ExecutorError>>;
 pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription>;
+
+    /// Sends the request that even an overloaded engine answers.
+    fn ping_engine(&self) -> ExecutorFuture<'_, ()>;
+
+    /// Returns a future that ends when the process of the container exits, also while the engine is down. `None` if the host cannot tell.
+    fn watch_process(&self, _container: &str, _pid: i64) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
 
     /// Fails with [`ExecutorError::DriverUnreachable`] if the engine cannot call the agent's network driver, which takes it 15 s to find
     /// out. Unless `force` is set, a success stays valid until an operation contradicts it.
@@ -58,7 +72,7 @@ pub trait Executor: Send + Sync + 'static {
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;
 
     /// Succeeds if the container already runs. A task of a restricted stack starts only when it is isolated.
-    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
+    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId, priority: StartPriority) -> ExecutorFuture<'a, ()>;
 
     /// Counts the open connections from the proxies of all nodes to a task of this node.
     fn count_proxy_connections<'a>(&'a self, _task: &'a RoutedTask) -> ExecutorFuture<'a, usize> {

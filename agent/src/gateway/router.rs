@@ -76,7 +76,14 @@ impl Gateway {
             containers: ContainerApi { engine: engine.clone(), networks: networks.clone(), task_files },
             node: NodeApi { engine: engine.clone(), images: images.clone() },
             pinning: ImagePinning { engine: engine.clone(), manager: manager.clone(), membership: membership.clone(), images },
-            host: HostApi { engine: engine.clone(), manager: manager.clone(), membership, networks: networks.clone(), doctor },
+            host: HostApi {
+                engine: engine.clone(),
+                manager: manager.clone(),
+                membership,
+                networks: networks.clone(),
+                doctor,
+                info_cache: Arc::default(),
+            },
             creation_times: CreationTimes::default(),
             placement_lock: Mutex::default(),
             volumes,
@@ -116,7 +123,7 @@ impl Gateway {
             Ok(target) => target,
             // Only these requests wait for a probe, so that cluster requests work while the engine hangs.
             Err(_) => {
-                let engine = Box::pin(self.engine.info()).await.unwrap_or_else(|_| self.engine.last_info());
+                let engine = Box::pin(self.engine.info_or_last()).await;
                 Target::of(&request, engine.oldest.min(version::OLDEST))?
             }
         };

@@ -15,7 +15,6 @@ use swarm_types::Timestamp;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The classic store writes the whole archive to disk before it responds to a save. It unpacks all layers before it completes a load.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(1800);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -173,7 +172,7 @@ impl ImageEngine {
     }
 
     async fn call(&self, method: Method, path: &str) -> Result<BufferedResponse, BackendError> {
-        backend::fetch(&self.0, method, path, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX).await
+        backend::fetch_from_engine(&self.0, method, path, RESPONSE_BYTES_MAX).await
     }
 
     fn timed_out(&self) -> BackendError {

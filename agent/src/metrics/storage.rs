@@ -19,7 +19,6 @@ use tokio::{
 
 /// Selects every third report, because the engine calls each volume plugin for a list.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(25);
-const ENGINE_TIMEOUT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct EngineStorage {
@@ -70,7 +69,7 @@ impl EngineStorage {
     }
 
     async fn fetch(&self, path: &str) -> Option<Value> {
-        let parsed = match backend::fetch(&self.engine, Method::GET, path, ENGINE_TIMEOUT, RESPONSE_BYTES_MAX).await {
+        let parsed = match backend::fetch_from_engine(&self.engine, Method::GET, path, RESPONSE_BYTES_MAX).await {
             Ok(response) if response.status.is_success() => serde_json::from_slice(&response.body).map_err(|error| error.to_string()),
             Ok(response) => Err(response.error_message()),
             Err(error) => Err(chain(&error)),

@@ -4,6 +4,7 @@
 //! answers a task as soon as the config contains it, so a container can resolve names from its first instruction.
 
 pub(super) mod redirects;
+pub(super) mod standby;
 
 use super::{
     attachments::NameServers,
@@ -30,7 +31,7 @@ const DNS_PORT: u16 = 53;
 
 #[derive(Debug)]
 pub(super) struct DnsService {
-    server: Server,
+    pub(super) server: Server,
     prefix: Prefix,
     zones: Mutex<Zones>,
     /// Changes only under the lock of `zones`.

@@ -27,12 +27,14 @@ use tokio::{
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay after a collection that could not remove everything.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-/// How long an endpoint may be missing from dockerd's list. dockerd does not list the endpoints of a starting container.
+/// dockerd does not list the endpoints of a starting container. After this time the agent asks whether a start is still in progress.
 const START_GRACE: Duration = Duration::from_secs(60);
 
 /// Operations on the dockerd networks that this agent has created.
 pub trait EngineNetworks: Send + Sync + 'static {
     fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks>;
+    /// Whether dockerd may be starting or connecting any container. Costs one request per container.
+    fn has_busy_container(&self) -> ExecutorFuture<'_, bool>;
     /// Removes a network and returns whether it is gone. A missing network is not an error; a network in use is.
     ///
     /// `is_needed` is checked last, when no container can start to use the network. Standalone containers, running or stopped, keep the
@@ -130,9 +132,11 @@ impl EngineNetworkGc {
     async fn collect(&mut self) -> Result<bool, ExecutorError> {
         // Read the state before querying dockerd, so that endpoints created in between do not count as missing.
         let known: Vec<String> = self.driver.state().endpoints().keys().cloned().collect();
+        let is_any_overdue = self.missing.values().any(|since| since.elapsed() >= START_GRACE);
+        let have_starts_ended = is_any_overdue && !self.engine.has_busy_container().await?;
         let observed = self.engine.observe().await?;
         self.restore_networks(&observed);
-        self.remove_stale_endpoints(known, &observed.endpoints).await;
+        self.remove_stale_endpoints(known, &observed.endpoints, have_starts_ended).await;
         let mut is_settled = true;
         let mut remaining = observed.networks.len();
         for engine_network in observed.networks {
@@ -189,13 +193,13 @@ impl EngineNetworkGc {
         }
     }
 
-    async fn remove_stale_endpoints(&mut self, known: Vec<String>, listed: &BTreeSet<String>) {
+    async fn remove_stale_endpoints(&mut self, known: Vec<String>, listed: &BTreeSet<String>, have_starts_ended: bool) {
         let now = Instant::now();
         let endpoints_at_activation = self.driver.endpoints_at_activation().borrow().clone();
         self.missing.retain(|id, _| known.contains(id) && !listed.contains(id));
         for id in known.into_iter().filter(|id| !listed.contains(id)) {
             let since = *self.missing.entry(id.clone()).or_insert(now);
-            if now - since < START_GRACE && !endpoints_at_activation.contains(&id) {
+            if (now - since < START_GRACE || !have_starts_ended) && !endpoints_at_activation.contains(&id) {
                 continue;
             }
             tracing::info!(endpoint = id, "removing an endpoint whose container no longer exists");
@@ -235,12 +239,16 @@ mod tests {
 
     type Hook = Box<dyn FnOnce() + Send>;
 
-    struct ScriptedNetworks(Mutex<ObservedNetworks>, Mutex<Option<Hook>>);
+    struct ScriptedNetworks(Mutex<ObservedNetworks>, Mutex<Option<Hook>>, watch::Sender<bool>);
 
     impl EngineNetworks for ScriptedNetworks {
         fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
             let observed = self.0.lock().expect("the lock is not poisoned").clone();
             async { Ok(observed) }.boxed()
+        }
+
+        fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
+            async { Ok(*self.2.borrow()) }.boxed()
         }
 
         fn ensure_network<'a>(&'a self, _: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
@@ -282,6 +290,7 @@ mod tests {
         let engine = Arc::new(ScriptedNetworks(
             Mutex::new(ObservedNetworks { networks: vec![engine_network], endpoints: ["shown".to_owned()].into(), egress_bridges: vec![] }),
             Mutex::default(),
+            watch::Sender::new(true),
         ));
         let (config, config_rx) = watch::channel(NetworkConfig::Unknown);
         let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());
@@ -303,8 +312,9 @@ mod tests {
             let endpoint = serde_json::from_value(endpoint(last)).expect("an endpoint");
             driver.state().add_endpoint(id, endpoint).expect("writes");
         }
-        tokio::time::sleep(Duration::from_secs(45)).await;
-        assert_eq!(driver.state().endpoints().len(), 2, "it may be just starting");
+        tokio::time::sleep(Duration::from_secs(600)).await;
+        assert_eq!(driver.state().endpoints().len(), 2, "its container is still starting");
+        engine.2.send_replace(false);
         tokio::time::sleep(Duration::from_secs(90)).await;
         assert_eq!(driver.state().endpoints().keys().collect::<Vec<_>>(), ["shown"]);
 

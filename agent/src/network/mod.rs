@@ -44,6 +44,8 @@ pub use config::{MemberConfig, NetworkConfig};
 pub use container_recovery::StandaloneContainers;
 pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub use dataplane_loop::NetworkStatus;
+pub(crate) use dns::standby::AGENT_LOCK;
+pub use dns::standby::{DNS_STANDBY_SUBCOMMAND, run_dns_standby};
 pub(crate) use driver::NETWORK_UNAVAILABLE;
 pub use driver::socket::start_standby;
 pub use driver::standby::{STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, run_standby};
@@ -62,7 +64,7 @@ pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 
 use attachments::{Attachments, ManagerLink, NameServers};
 use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
-use dns::{DnsService, redirects::DnsRedirects};
+use dns::{DnsService, redirects::DnsRedirects, standby::DnsStandby};
 use driver::{Driver, state::DriverState};
 use engine_network_gc::{CleanupState, EngineNetworkGc};
 use isolation::IsolationLoop;
@@ -116,6 +118,7 @@ pub struct Networks {
     driver: Driver,
     requests: mpsc::Sender<Request>,
     dns: Arc<DnsService>,
+    dns_standby: Arc<DnsStandby>,
 }
 
 impl std::fmt::Debug for Networks {
@@ -136,6 +139,7 @@ pub struct NetworkLoops {
     dns: Arc<DnsService>,
     config: watch::Receiver<NetworkConfig>,
     gc: EngineNetworkGc,
+    dns_standby: Arc<DnsStandby>,
 }
 
 impl NetworkLoops {
@@ -149,7 +153,13 @@ impl NetworkLoops {
         let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
         let peers_rx = self.dataplane_loop.peers_rx.clone();
         let avoidance = proxy::avoidance::send_avoided_tasks(self.proxy_loop.handle().socket, self.config.clone(), peers_rx);
-        let dataplane_loop = self.dataplane_loop.run();
+        let mut reconciled_rx = self.dataplane_loop.reconciled_tx.subscribe();
+        let takeover = async {
+            if reconciled_rx.wait_for(|config| !matches!(config, NetworkConfig::Unknown)).await.is_ok() {
+                self.dns_standby.dismiss();
+            }
+        };
+        let dataplane_loop = async { tokio::join!(biased; self.dataplane_loop.run(), takeover) };
         let driver = self.driver.serve(self.socket, socket);
         let gc = self.gc.run();
         let names = dns::publish_changes(self.dns, self.config);
@@ -197,6 +207,7 @@ impl Networks {
         let (status, status_rx) = watch::channel(NetworkStatus::default());
         let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
         let (requests, requests_rx) = mpsc::channel(REQUESTS_WAITING_MAX);
+        let dns_standby = Arc::new(DnsStandby::adopt(state_dir));
         let servers = NameServers::default();
         let dns = Arc::new(DnsService::new(prefix, PathBuf::from(RESOLV_CONF), Arc::clone(&servers)));
         let tunnel = TunnelSettings { key: KeyFile::new(state_dir), port: tunnel_port };
@@ -228,8 +239,19 @@ impl Networks {
         };
         let filter = TaskFilter::new(prefix, Netns::current()?);
         let (isolation_loop, isolation) = IsolationLoop::new(filter, state_dir, config_rx.clone(), driver.starts.clone());
-        let loops =
-            NetworkLoops { isolation_loop, dataplane_loop, proxy_loop, driver, attachments, redirects, socket, gc, dns, config: config_rx };
+        let loops = NetworkLoops {
+            isolation_loop,
+            dataplane_loop,
+            proxy_loop,
+            driver,
+            attachments,
+            redirects,
+            socket,
+            gc,
+            dns,
+            config: config_rx,
+            dns_standby,
+        };
         let networks = Self {
             prefix,
             config: Arc::new(config),
@@ -248,6 +270,7 @@ impl Networks {
             requests,
             driver: loops.driver.clone(),
             dns: Arc::clone(&loops.dns),
+            dns_standby: Arc::clone(&loops.dns_standby),
         };
         Ok((networks, loops))
     }
@@ -291,6 +314,14 @@ impl Networks {
 
     pub(crate) fn avoided_peers(&self) -> AvoidedPeers {
         AvoidedPeers::new(&self.view(), &self.peers_rx.borrow().avoided)
+    }
+
+    /// Starts a process that resolves names until the next agent does. The loops must still run.
+    pub(crate) async fn hand_over_dns(&self) {
+        let networks = self.clone();
+        if let Err(error) = crate::blocking::run_blocking(move || networks.dns_standby.spawn(&networks.dns.server)).await {
+            tracing::warn!(%error, "containers resolve no names until the agent returns");
+        }
     }
 
     /// Declares that the host is in no cluster, which starts the removal of all its networks.

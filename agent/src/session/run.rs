@@ -23,12 +23,15 @@ use swarm_protocol::{
 use swarm_types::{NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint, limits::NODE_MESSAGE_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
-    time::{Instant, sleep, sleep_until, timeout, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
-/// From the start of the dial to the manager's Welcome.
-const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+/// A manager opens the stream without any work.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The manager commits the registration first, and another attempt would only queue behind that. It redirects the agent if it has no
+/// leader, and the pings of the connection detect its death.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The session ends if the manager does not read for this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for the manager to close its half of the stream after the Goodbye.
@@ -295,7 +298,7 @@ impl<T: TaskWorker> Session<T> {
     async fn open(&self, addr: &str, hello: &FromAgent) -> Result<Stream, SessionEnd> {
         let welcome_deadline = Instant::now() + WELCOME_TIMEOUT;
         let hello = encode(hello).map_err(|error| SessionEnd::Refused(error.to_string()))?;
-        let transport = timeout_at(welcome_deadline, self.dialer.open(addr, hello)).await;
+        let transport = timeout(OPEN_TIMEOUT, self.dialer.open(addr, hello)).await;
         let transport = transport.map_err(|_| SessionEnd::Unreachable(format!("{addr} did not accept the session in time")))??;
         Ok(Stream { transport, decoder: FrameDecoder::default(), welcome_deadline })
     }

@@ -281,7 +281,8 @@ impl Actor {
     async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
         self.ensure_files().await?;
         self.reload_before_start().await?;
-        let started = self.context.executor.start(self.id, &id).await;
+        let priority = self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();
+        let started = self.context.executor.start(self.id, &id, priority).await;
         self.observed = Observation::Stale;
         started.map_err(|error| match error {
             ExecutorError::Rejected(text) => StepError::Final { message: None, text: format!("starting container failed: {text}") },

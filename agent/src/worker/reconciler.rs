@@ -2,11 +2,10 @@
 
 use super::{
     RunningTask, WorkerConfig, WorkerError,
-    actor::{Actor, ActorContext, Directive, Report, Template},
+    actor::{Actor, ActorContext, Report, Template},
     former_nodes::remove_former_containers,
     record::TaskRecord,
     record_store::RecordStore,
-    sidecars::GroupRole,
     step::{Observation, TaskGoal, must_stay_stopped},
     task_entry::{Reporting, TaskEntry},
     watcher::{EngineUpdate, watch_engine},
@@ -77,6 +76,7 @@ pub(super) struct Reconciler {
     removals: JoinSet<(ListedContainer, bool)>,
     removing: BTreeSet<ContainerId>,
     cleanups: JoinSet<()>,
+    process_exits: JoinSet<(TaskId, i64)>,
     /// The time of the next flush, or of the next attempt to reopen the store.
     disk_job_due: Option<Instant>,
     disk_jobs: JoinSet<DiskJobResult>,
@@ -147,6 +147,7 @@ impl Reconciler {
             removals: JoinSet::new(),
             removing: BTreeSet::new(),
             cleanups,
+            process_exits: JoinSet::new(),
             disk_jobs: JoinSet::new(),
             interim_statuses_due: None,
             node,
@@ -196,6 +197,7 @@ impl Reconciler {
                     }
                 }
                 Ok(()) = self.former_stopped_rx.changed() => self.update_start_permissions(),
+                Some(Ok((task, pid))) = self.process_exits.join_next() => self.on_process_exit(task, pid),
                 Some(_) = self.cleanups.join_next() => {}
                 Some(done) = self.disk_jobs.join_next() => self.on_disk_job_done(done),
                 Some(()) = OptionFuture::from(disk_job_due.map(sleep_until)) => self.start_disk_job(),
@@ -219,7 +221,7 @@ impl Reconciler {
             }
             Request::Acknowledge(reports, reply_tx) => {
                 for report in reports {
-                    if let Some(entry) = self.tasks.get_mut(&report.task_id).filter(|entry| entry.record.status == report.status) {
+                    if let Some(entry) = self.tasks.get_mut(&report.task_id).filter(|entry| entry.status() == report.status) {
                         entry.reporting = Reporting::Acknowledged;
                     }
                 }
@@ -277,7 +279,7 @@ impl Reconciler {
         let complete = assign.from.is_none();
         let payloads = std::mem::take(&mut assign.payloads);
         let mut view = self.view.clone();
-        let applied = view.apply(assign)?;
+        let mut applied = view.apply(assign)?;
         self.schedule_flush(self.records.save_view(&self.view, &view));
         self.view = view;
         self.payloads.send_if_modified(|held| held.apply(complete, payloads));
@@ -292,6 +294,7 @@ impl Reconciler {
         for id in &applied.removed {
             self.update_goal(*id, TaskGoal::Removed, TaskState::New);
         }
+        applied.changed.sort_by_key(|id| self.view.tasks.get(id).map(|task| task.start_priority));
         let (known, new): (Vec<TaskId>, Vec<TaskId>) = applied.changed.into_iter().partition(|id| self.tasks.contains_key(id));
         for id in known {
             let Some(task) = self.view.tasks.get(&id) else {
@@ -336,21 +339,8 @@ impl Reconciler {
 
     fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
         self.has_sidecars |= record.primary.is_some();
-        let role = if record.primary.is_some() { GroupRole::Sidecar(Arc::default()) } else { GroupRole::Alone };
-        let directive = Directive {
-            goal,
-            role,
-            recorded,
-            change_count: 0,
-            reported_exit_code: None,
-            may_start: false,
-            halt: false,
-            spec: None,
-            volumes: None,
-        };
-        let (directives, _) = watch::channel(directive);
-        let entry =
-            TaskEntry { directives, running_tx: watch::Sender::default(), record, template, reporting: Reporting::Due, actor: None };
+        let mut entry = TaskEntry::new(record, template, goal, recorded);
+        entry.watch_process(&*self.context.executor, &mut self.process_exits);
         self.tasks.insert(id, entry);
     }
 
@@ -394,6 +384,7 @@ impl Reconciler {
                     return;
                 };
                 entry.record = *record;
+                entry.watch_process(&*self.context.executor, &mut self.process_exits);
                 let is_interim = entry.has_interim_status();
                 entry.reporting = if is_interim { Reporting::Delayed } else { Reporting::Due };
                 let has_ended = entry.record.status.state.is_terminal();
@@ -420,6 +411,15 @@ impl Reconciler {
             }
         }
         self.update_group_roles();
+    }
+
+    /// Takes the task out of service. Its state waits for the engine, which knows the exit code.
+    fn on_process_exit(&mut self, task: TaskId, pid: i64) {
+        if let Some(entry) = self.tasks.get_mut(&task).filter(|entry| entry.goal() == TaskGoal::Running) {
+            entry.exited_pid = Some(pid);
+            entry.reporting = Reporting::Due;
+            self.notify_reports_changed();
+        }
     }
 
     fn release_interim_statuses(&mut self) {
@@ -532,7 +532,7 @@ impl Reconciler {
             .tasks
             .iter()
             .filter(|(_, entry)| entry.reporting == Reporting::Due && entry.record.is_reportable() && entry.goal() != TaskGoal::Removed);
-        due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.record.status.clone() }).collect()
+        due.map(|(id, entry)| StatusReport { task_id: *id, status: entry.status() }).collect()
     }
 
     fn on_actor_exit(&mut self, id: LoopId, panic: Option<tokio::task::JoinError>) {

@@ -3,12 +3,17 @@
 use super::{
     actor::{Directive, Template},
     record::TaskRecord,
+    sidecars::GroupRole,
     step::TaskGoal,
 };
-use crate::executor::{ContainerId, RunningStatus};
+use crate::executor::{ContainerId, Executor, RunningStatus};
+use futures_util::FutureExt as _;
 use std::sync::Arc;
-use swarm_types::{SharedSpec, TaskId, TaskState};
-use tokio::{sync::watch, task::Id as LoopId};
+use swarm_types::{SharedSpec, TaskId, TaskState, TaskStatus};
+use tokio::{
+    sync::watch,
+    task::{Id as LoopId, JoinSet},
+};
 
 /// A task whose container ran at its last inspection. Its health check may not have passed yet.
 pub(crate) struct RunningTask {
@@ -34,9 +39,58 @@ pub(super) struct TaskEntry {
     pub(super) template: Template,
     pub(super) reporting: Reporting,
     pub(super) actor: Option<LoopId>,
+    watched_pid: Option<i64>,
+    /// The process whose exit the kernel has reported.
+    pub(super) exited_pid: Option<i64>,
 }
 
 impl TaskEntry {
+    pub(super) fn new(record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) -> Self {
+        let role = if record.primary.is_some() { GroupRole::Sidecar(Arc::default()) } else { GroupRole::Alone };
+        let directive = Directive {
+            goal,
+            role,
+            recorded,
+            change_count: 0,
+            reported_exit_code: None,
+            may_start: false,
+            halt: false,
+            spec: None,
+            volumes: None,
+        };
+        Self {
+            directives: watch::Sender::new(directive),
+            running_tx: watch::Sender::default(),
+            record,
+            template,
+            reporting: Reporting::Due,
+            actor: None,
+            watched_pid: None,
+            exited_pid: None,
+        }
+    }
+
+    /// Returns the status for the managers.
+    pub(super) fn status(&self) -> TaskStatus {
+        let mut status = self.record.status.clone();
+        if let Some(container) = status.container_status.as_mut().filter(|_| status.state == TaskState::Running) {
+            container.has_exited = self.exited_pid == Some(container.pid);
+        }
+        status
+    }
+
+    /// Adds the process of a running task to `exits`, once. Only a task with an address gets connections that its exit must end.
+    pub(super) fn watch_process(&mut self, executor: &dyn Executor, exits: &mut JoinSet<(TaskId, i64)>) {
+        if let Some((task, _)) = self.template.as_ref().filter(|(task, _)| !task.attachments.is_empty())
+            && let TaskStatus { state: TaskState::Running, container_status: Some(container), .. } = &self.record.status
+            && self.watched_pid.replace(container.pid) != Some(container.pid)
+            && let Some(exit) = executor.watch_process(&container.container_id, container.pid)
+        {
+            let process = (task.id, container.pid);
+            exits.spawn(exit.map(move |()| process));
+        }
+    }
+
     pub(super) fn goal(&self) -> TaskGoal {
         self.directives.borrow().goal
     }

@@ -13,6 +13,9 @@ use tokio::sync::{Notify, mpsc, watch};
 /// maximum matters only for unreported changes.
 pub(super) const ENGINE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
+/// No task starts before the first list, and a refused connection costs the engine nothing.
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+
 /// Bounds how long a lost event goes unnoticed.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -30,7 +33,7 @@ pub(super) async fn watch_engine(
     updates_tx: mpsc::Sender<EngineUpdate>,
     list_now: Arc<Notify>,
 ) {
-    let mut backoff = ENGINE_BACKOFF;
+    let mut backoff = RECONNECT_BACKOFF;
     let mut was_lost = false;
     loop {
         let watched = watch_connection(&*executor, node_id, &updates_tx, &list_now, || {

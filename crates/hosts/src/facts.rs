@@ -86,7 +86,10 @@ pub async fn observe(host: &Host) -> Result<HostFacts, HostError> {
     let (engine, agent) = tokio::join!(engine, agent);
     facts.engine = engine;
     if let Some(info) = agent {
-        facts.hostname = info.name;
+        // A manager responds without a name while its engine is slow.
+        if !info.name.is_empty() {
+            facts.hostname = info.name;
+        }
         facts.agent = Some(info.swarm);
     }
     Ok(facts)

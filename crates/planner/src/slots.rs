@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::Task;
+use swarm_state::{DeferredStop, Task};
 use swarm_types::{NodeId, TaskId, TaskState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -133,7 +133,11 @@ impl ServiceView {
         self.taken = self.taken + usize::from(is_taken) - usize::from(was_taken);
         set_membership(&mut self.unplaced, key, slot.tasks.iter().any(|t| is_unplaced(t)));
         set_membership(&mut self.failing, key, slot.tasks.last().is_some_and(|t| !t.failures.is_empty()));
-        set_membership(&mut self.handovers, key, slot.tasks.iter().any(|t| awaits_handover(t)));
+        set_membership(
+            &mut self.handovers,
+            key,
+            slot.tasks.iter().any(|t| awaits_handover(t) || t.deferred_stop() == Some(DeferredStop::Serving)),
+        );
         set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
         set_membership(&mut self.relocations, key, slot.tasks.iter().any(|t| has_open_relocation(t)));
         if slot.tasks.is_empty() {

@@ -60,6 +60,10 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
     let mut task = (**stored).clone();
     task.status = status;
     task.updated_at = now;
+    // The agent does not know that the task was shut down. After a reboot it would report a failure.
+    if to.is_terminal() && task.deferred_stop.take().is_some() {
+        task.status = TaskStatus { state: TaskState::Shutdown, message: "shutdown".into(), err: String::new(), ..task.status };
+    }
     if to == TaskState::Running {
         task.running_since.get_or_insert(now);
     }

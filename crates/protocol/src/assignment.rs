@@ -127,6 +127,7 @@ mod tests {
             restriction: None,
             existing_volumes: [].into(),
             awaits_volumes: false,
+            start_priority: Default::default(),
         }
     }
 

@@ -304,4 +304,16 @@ pub struct AssignedTask {
     /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub start_priority: StartPriority,
+}
+
+/// Orders the containers that wait for a busy engine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum StartPriority {
+    /// The task has data, or is the replica with which its service begins to answer.
+    #[default]
+    First,
+    /// The task only adds capacity.
+    Later,
 }

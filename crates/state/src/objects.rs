@@ -392,6 +392,9 @@ pub struct Task {
     /// Whether this is an extra task of a canary. Its slot counts as no replica.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub canary: bool,
+    /// Read it with [`Task::deferred_stop`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_stop: Option<DeferredStop>,
     /// The leader's time of the first `running` report. An update's monitor period counts from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
@@ -474,6 +477,15 @@ pub struct NodeFailure {
     pub at: Timestamp,
 }
 
+/// Keeps the desired state `shutdown` from the agent of a task that was replaced because its node was down, until the successor runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeferredStop {
+    /// The task gets no connections.
+    NodeDown,
+    /// The node has returned, and the task is in service.
+    Serving,
+}
+
 /// The task of the same slot that must end before a new task starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
@@ -507,6 +519,7 @@ impl Task {
             replaced: false,
             by_update: false,
             canary: false,
+            deferred_stop: None,
             running_since: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,
@@ -522,6 +535,20 @@ impl Task {
     #[must_use]
     pub fn primary(&self) -> Option<TaskId> {
         self.primary.as_deref().copied()
+    }
+
+    /// Returns `None` once the task has ended or is being removed.
+    #[must_use]
+    pub fn deferred_stop(&self) -> Option<DeferredStop> {
+        self.deferred_stop.filter(|_| self.status.state == TaskState::Running && self.desired_state == TaskState::Shutdown)
+    }
+
+    /// Whether DNS, the load balancers and the proxies send new connections to the task.
+    #[must_use]
+    pub fn is_in_service(&self) -> bool {
+        self.status.state == TaskState::Running
+            && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
+            && (self.desired_state <= TaskState::Complete || self.deferred_stop() == Some(DeferredStop::Serving))
     }
 
     /// Returns the host-mode ports that the agent reported. While the list is empty, the ports of the template apply.

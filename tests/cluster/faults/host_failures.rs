@@ -1,13 +1,17 @@
 //! Tests failing hosts, daemons and connections. Tasks keep running or move, and are never duplicated.
 
 mod daemons;
+mod full_disk;
 mod managers;
+mod recovery;
+mod slow_engine;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use swarm_testkit::Cluster;
 use swarm_tests::scenario::{CheckOrder, Scenario};
@@ -16,6 +20,35 @@ use swarm_tests::{ContainerRun, LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
+        Scenario::new(
+            "slow engine",
+            CheckOrder::Independent,
+            || Cluster::formed(1, 0),
+            &[
+                ("a start that takes two minutes succeeds", slow_engine::long_start),
+                ("after a power cut each service gets a replica first", slow_engine::power_cut),
+            ],
+        ),
+        Scenario::new(
+            "kept capacity",
+            CheckOrder::Independent,
+            recovery::set_up,
+            &[
+                ("names resolve while the agent restarts", recovery::agent_restarts),
+                ("tasks reach the outside after a flush of nftables", recovery::firewall_is_flushed),
+                ("a node that returns serves until the successors run", recovery::node_returns),
+                ("the mesh drops a task whose exit the engine does not report", recovery::exit_is_unreported),
+            ],
+        ),
+        Scenario::new(
+            "full disk",
+            CheckOrder::Sequence,
+            full_disk::set_up,
+            &[
+                ("a task that keeps writing is named and removed", full_disk::task_keeps_writing),
+                ("the daemons start without a free byte", full_disk::daemons_restart),
+            ],
+        ),
         Scenario::new(
             "failed workers",
             CheckOrder::Independent,
@@ -99,6 +132,14 @@ fn wait_for_cleanup(cluster: &Cluster, number: u8, names: &[&str]) -> Result<()>
         }
         Ok(())
     })
+}
+
+/// Runs `check` while the process is frozen.
+fn while_frozen(cluster: &Cluster, number: u8, program: &str, check: impl FnOnce() -> Result<()>) -> Result<()> {
+    let process = cluster.host(number).processes().into_iter().find(|process| process.program() == program).context("no such process")?;
+    process.signal(Signal::SIGSTOP)?;
+    let result = check();
+    result.and(process.signal(Signal::SIGCONT))
 }
 
 /// Boots a host that is off, with its agent.

@@ -5,7 +5,7 @@
 
 use super::{
     client::{Engine, EngineClient},
-    image::{PullError, PullResult},
+    image::{PullError, PullResult, time_limit_after},
 };
 use crate::backend;
 use bytes::{Bytes, BytesMut};
@@ -21,14 +21,14 @@ use tokio::time::timeout;
 /// Also limits an error body.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct ProgressLine {
+    status: Option<String>,
     error: Option<String>,
 }
 
 pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, auth: &RegistryAuth, idle_timeout: Duration) -> PullResult {
     let lost = |error: Box<dyn Error + Send + Sync>| PullError::EngineLost(Arc::new(client.connection_lost(engine, error)));
-    let endpoint = client.endpoint().map_err(|error| lost(Box::new(error)))?;
     // `:` and `@` are the only characters of an image reference that need escaping.
     let name = image.replace(':', "%3A").replace('@', "%40");
     let request = Request::builder()
@@ -39,16 +39,18 @@ pub(super) async fn pull(client: &EngineClient, engine: &Engine, image: &str, au
         .body(Empty::<Bytes>::new())
         .map_err(|error| PullError::Rejected(error.to_string()))?;
     let stalled = |_| PullError::Stalled(idle_timeout);
-    let sent = timeout(idle_timeout, backend::send(&endpoint, request)).await.map_err(stalled)?;
+    let sent = timeout(idle_timeout, backend::send(&client.endpoint, request)).await.map_err(stalled)?;
     let (head, body) = sent.map_err(|error| lost(Box::new(error)))?.into_parts();
     let mut body = body.into_data_stream();
     let mut rest = BytesMut::new();
-    while let Some(frame) = timeout(idle_timeout, body.next()).await.map_err(stalled)? {
+    let mut time_limit = idle_timeout;
+    while let Some(frame) = timeout(time_limit, body.next()).await.map_err(stalled)? {
         rest.extend_from_slice(&frame.map_err(|error| lost(Box::new(error)))?);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| head.status.is_success()) {
-            let line = rest.split_to(end + 1);
+            let line: ProgressLine = serde_json::from_slice(&rest.split_to(end + 1)).unwrap_or_default();
+            time_limit = time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit);
             // The engine reports a failed download inside the progress stream.
-            if let Some(error) = serde_json::from_slice::<ProgressLine>(&line).ok().and_then(|line| line.error) {
+            if let Some(error) = line.error {
                 return Err(PullError::Rejected(error));
             }
         }

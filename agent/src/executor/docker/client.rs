@@ -4,10 +4,17 @@
 //! version.
 
 use super::super::ExecutorError;
-use crate::{Endpoint, InvalidEndpoint};
+use crate::{
+    Endpoint,
+    backend::{ENGINE_REQUEST_TIMEOUT, ping_engine, unless_engine_hangs},
+};
 use bollard::{
     API_DEFAULT_VERSION, ClientVersion, Docker, errors::Error as BollardError, models::ContainerInspectResponse,
     query_parameters::InspectContainerOptions,
+};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
 };
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -16,11 +23,6 @@ use std::{
 use swarm_types::ApiVersion;
 
 const DEFAULT_PORT: u16 = 2375;
-
-const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Applies to cheap requests. A busy two-core machine has needed five seconds.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 #[error("container engine address {0:?} is neither unix:///path nor tcp://host:port")]
@@ -42,13 +44,15 @@ impl Engine {
 
     /// Returns a client for operations that block for up to `duration_max`.
     pub(super) fn slow_client(&self, duration_max: Duration) -> Docker {
-        self.docker.clone().with_timeout(duration_max + RESPONSE_TIMEOUT)
+        self.docker.clone().with_timeout(duration_max + ENGINE_REQUEST_TIMEOUT)
     }
 }
 
 #[derive(Clone)]
 pub(super) struct EngineClient {
     host: Arc<str>,
+    /// For requests that bypass bollard.
+    pub(super) endpoint: Endpoint,
     /// Never locked across an await, because a caller may stop polling during a negotiation.
     current: Arc<Mutex<ConnectionSlot>>,
 }
@@ -56,16 +60,18 @@ pub(super) struct EngineClient {
 #[derive(Default)]
 struct ConnectionSlot {
     engine: Option<Engine>,
+    /// All callers share one request, and none cancels it, because the engine starts processes for it.
+    negotiation: Option<Negotiation>,
     serial: u64,
 }
+
+type Negotiation = Shared<BoxFuture<'static, Result<Docker, Arc<BollardError>>>>;
 
 impl EngineClient {
     pub(super) fn new(host: &str) -> Result<Self, InvalidEngineAddress> {
         let known = ["unix://", "tcp://"].iter().any(|scheme| host.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty()));
-        if !known {
-            return Err(InvalidEngineAddress(host.to_owned()));
-        }
-        Ok(Self { host: host.into(), current: Arc::default() })
+        let endpoint = Endpoint::parse(host, DEFAULT_PORT).ok().filter(|_| known).ok_or_else(|| InvalidEngineAddress(host.to_owned()))?;
+        Ok(Self { host: host.into(), endpoint, current: Arc::default() })
     }
 
     /// Whether the engine shares this host's file system.
@@ -78,20 +84,30 @@ impl EngineClient {
         if let Some(engine) = self.current().engine.clone() {
             return Ok(engine);
         }
-        let docker = self.negotiate().await.map_err(|error| self.unreachable(error))?;
+        let negotiation = self.current().negotiation.get_or_insert_with(|| self.negotiate()).clone();
+        let result = negotiation.clone().await;
+        let mut current = self.current();
+        let is_first = current.negotiation.take_if(|pending| pending.ptr_eq(&negotiation)).is_some();
+        let docker = result.map_err(|error| self.unreachable(error))?;
         let ClientVersion { major_version, minor_version } = docker.client_version();
         let api = ApiVersion::new(major_version.try_into().unwrap_or(u16::MAX), minor_version.try_into().unwrap_or(u16::MAX));
-        tracing::debug!(host = %self.host, %api, "connected to the container engine");
-        let mut current = self.current();
-        current.serial += 1;
-        let serial = current.serial;
-        // Concurrent negotiations are all valid. The last one is kept.
-        Ok(current.engine.insert(Engine { docker, api, serial }).clone())
+        current.serial += u64::from(is_first);
+        let engine = Engine { docker, api, serial: current.serial };
+        if is_first {
+            tracing::debug!(host = %self.host, %api, "connected to the container engine");
+            current.engine = Some(engine.clone());
+        }
+        Ok(engine)
     }
 
-    /// Returns the address for requests that bypass bollard.
-    pub(super) fn endpoint(&self) -> Result<Endpoint, InvalidEndpoint> {
-        Endpoint::parse(&self.host, DEFAULT_PORT)
+    /// Needs no negotiation, and waits as long as the caller does.
+    pub(super) async fn ping(&self) -> Result<(), ExecutorError> {
+        ping_engine(&self.endpoint, ENGINE_REQUEST_TIMEOUT).await.map_err(|error| self.unreachable(error))
+    }
+
+    /// For the first request of a caller that must not wait for an engine that hangs.
+    pub(super) async fn unless_hanging<T>(&self, request: impl Future<Output = Result<T, ExecutorError>>) -> Result<T, ExecutorError> {
+        unless_engine_hangs(&self.endpoint, request).await.map_err(|error| self.unreachable(error))?
     }
 
     /// Returns `None` if no container has this id or name.
@@ -108,10 +124,10 @@ impl EngineClient {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn negotiate(&self) -> Result<Docker, BollardError> {
+    fn negotiate(&self) -> Negotiation {
         let connect = if self.is_local() { Docker::connect_with_unix } else { Docker::connect_with_http };
-        let docker = connect(&self.host, RESPONSE_TIMEOUT.as_secs(), API_DEFAULT_VERSION)?;
-        tokio::time::timeout(NEGOTIATION_TIMEOUT, docker.negotiate_version()).await.unwrap_or(Err(BollardError::RequestTimeoutError))
+        let docker = connect(&self.host, ENGINE_REQUEST_TIMEOUT.as_secs(), API_DEFAULT_VERSION);
+        async move { Ok(docker?.negotiate_version().await?) }.boxed().shared()
     }
 
     /// Converts a bollard error, and drops the connection if it is lost.
@@ -143,7 +159,7 @@ impl EngineClient {
         }
     }
 
-    fn unreachable(&self, error: BollardError) -> ExecutorError {
+    fn unreachable(&self, error: impl std::error::Error + Send + Sync + 'static) -> ExecutorError {
         ExecutorError::Unreachable { host: self.host.to_string(), source: Box::new(error) }
     }
 }

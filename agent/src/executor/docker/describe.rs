@@ -1,6 +1,6 @@
 //! Builds the node description from the engine's `/info` and `/plugins`.
 
-use super::client::{Engine, EngineClient, RESPONSE_TIMEOUT};
+use super::client::{Engine, EngineClient};
 use crate::{backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use http::Method;
@@ -56,7 +56,7 @@ impl ManagedPlugin {
 pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> Vec<ManagedPlugin> {
     let request = async {
         let path = format!("/v{}/plugins", engine.api);
-        let response = backend::fetch(&client.endpoint()?, Method::GET, &path, RESPONSE_TIMEOUT, PLUGINS_BYTES_MAX).await?;
+        let response = backend::fetch_from_engine(&client.endpoint, Method::GET, &path, PLUGINS_BYTES_MAX).await?;
         let plugins: Option<Vec<ManagedPlugin>> = serde_json::from_slice(&response.body)?;
         Ok::<_, Box<dyn Error + Send + Sync>>(plugins.unwrap_or_default())
     };

@@ -79,7 +79,7 @@ mod tests {
         executor.check_network_driver(false).await.expect("the result is cached");
         assert!(
             executor
-                .start(swarm_types::TaskId::from_random([1; 16]), &ContainerId::new("c"))
+                .start(swarm_types::TaskId::from_random([1; 16]), &ContainerId::new("c"), Default::default())
                 .await
                 .is_err_and(|error| error.is_temporary())
         );

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 /// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this time once.
 const IDLE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
 
-/// The engine reports progress several times a second, but an old engine is silent while it unpacks a large layer.
+/// The engine reports progress several times a second while it downloads.
 const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 
 /// Covers one scale-up, whose tasks arrive within seconds of each other.
@@ -212,6 +212,15 @@ pub(super) async fn has_copy(client: &EngineClient, engine: &Engine, image: &str
     }
 }
 
+/// Returns the new limit for the silence of a pull. An engine is silent while it unpacks a layer, however long its disk needs.
+pub(super) fn time_limit_after(status: Option<&str>, idle_timeout: Duration) -> Option<Duration> {
+    match status? {
+        "Extracting" => Some(crate::backend::ENGINE_REQUEST_TIMEOUT),
+        "Pull complete" => Some(idle_timeout),
+        _ => None,
+    }
+}
+
 async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle_timeout: Duration) -> PullResult {
     if let Some(auth) = auth {
         return authenticated_pull::pull(&client, &engine, &image, &auth, idle_timeout).await;
@@ -219,11 +228,12 @@ async fn pull(client: EngineClient, engine: Engine, (image, auth): PullKey, idle
     let docker = engine.slow_client(idle_timeout);
     let options = CreateImageOptionsBuilder::new().from_image(&image).build();
     let mut progress = std::pin::pin!(docker.create_image(Some(options), None, None));
+    let mut time_limit = idle_timeout;
     loop {
-        match tokio::time::timeout(idle_timeout, progress.next()).await {
+        match tokio::time::timeout(time_limit, progress.next()).await {
             Err(_) => return Err(PullError::Stalled(idle_timeout)),
             Ok(None) => return Ok(()),
-            Ok(Some(Ok(_))) => {}
+            Ok(Some(Ok(line))) => time_limit = time_limit_after(line.status.as_deref(), idle_timeout).unwrap_or(time_limit),
             // The engine reports a failed download inside the progress stream.
             Ok(Some(Err(bollard::errors::Error::DockerStreamError { error }))) => {
                 return Err(PullError::Rejected(error));

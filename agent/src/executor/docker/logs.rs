@@ -6,7 +6,7 @@
 
 use super::{
     super::{ContainerId, ExecutorError, LogChunks, Phase},
-    client::{EngineClient, RESPONSE_TIMEOUT},
+    client::EngineClient,
     container_state,
 };
 use crate::backend::{self, ByteStream};
@@ -35,6 +35,9 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 const TTY_CUT_BYTES: usize = 16 << 10;
 /// Detects a container that another client starts or removes.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Bounds the wait of a client, which can repeat its command.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const ENGINE_ERROR_PREFIX: &str = "Error grabbing logs: ";
 
 /// Waits until a container has started or never will. The engine closes the log of a container that never ran at once, even with `follow`.
@@ -59,7 +62,7 @@ pub(super) async fn until_started(
 pub(super) async fn read(client: &EngineClient, id: &ContainerId, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
     let engine = client.engine().await?;
     let lost = |error: io::Error| client.connection_lost(&engine, Box::new(error));
-    let endpoint = client.endpoint().map_err(|error| ExecutorError::Rejected(error.to_string()))?;
+    let endpoint = client.endpoint.clone();
     let mut socket = backend::connect(&endpoint).await.map_err(|error| client.connection_lost(&engine, Box::new(error)))?;
     let request = format!("GET /v{}/containers/{id}/logs?{} HTTP/1.0\r\nHost: docker\r\n\r\n", engine.api, query(options));
     socket.write_all(request.as_bytes()).await.map_err(lost)?;
@@ -351,7 +354,7 @@ mod tests {
         let read = async { executor.logs(&id, &follow).await.unwrap().count().await };
         let start = async {
             requested_rx.wait_for(|requested| *requested).await.unwrap();
-            executor.start(swarm_types::TaskId::from_random([1; 16]), &id).await.unwrap();
+            executor.start(swarm_types::TaskId::from_random([1; 16]), &id, Default::default()).await.unwrap();
         };
         assert_eq!(tokio::join!(read, start).0, 1);
     }

@@ -31,6 +31,7 @@ pub(crate) use image::PullMetrics;
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
+    throttle::{LoadProbe, Throttle},
 };
 use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
 use crate::{
@@ -48,9 +49,9 @@ use bollard::{
         RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
-use client::{Engine, EngineClient, RESPONSE_TIMEOUT, status_of};
+use client::{Engine, EngineClient, status_of};
 use driver_check::EngineDriver;
-use futures_util::{StreamExt as _, TryFutureExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use socket_mounts::ApiSockets;
 use std::{
@@ -63,14 +64,14 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::{Prefix, count_transit_connections};
-use swarm_protocol::{LogOptions, images::ImageName, proxy::RoutedTask};
+use swarm_protocol::{LogOptions, StartPriority, images::ImageName, proxy::RoutedTask};
 use swarm_types::{MountType, NodeDescription, NodeId, TaskId};
 use tokio::{
-    sync::{Semaphore, broadcast, watch},
+    sync::{broadcast, watch},
     time::timeout,
 };
 
-/// Limits concurrent starts; the rest wait in FIFO order. A start mostly needs CPU time, so the limit is one more than the number of cores,
+/// Limits concurrent starts. A start mostly needs CPU time, so the limit is one more than the number of cores,
 /// up to this value.
 const CONCURRENT_STARTS_MAX: usize = 8;
 
@@ -78,14 +79,11 @@ const CONCURRENT_STARTS_MAX: usize = 8;
 /// Concurrent ones finish together, and the cores would be idle until then.
 const CONCURRENT_CREATIONS_MAX: usize = 4;
 
-/// A slower operation is waiting for a driver or for a process to exit, and must not block other operations.
-const PERMIT_HOLD_MAX: Duration = Duration::from_secs(2);
-
-/// Protects the engine from a burst of stops and removals. A grace period holds a permit for [`PERMIT_HOLD_MAX`] at most.
+/// Protects the engine from a burst of stops and removals.
 const CONCURRENT_STOPS_MAX: usize = 32;
 
-/// Applies to create, start and remove. Each can include several driver calls of up to 15 s.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+/// After this time the agent asks again whether another client has removed a container.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A log reader that lags further inspects its container instead.
 const NOTIFICATIONS_MAX: usize = 256;
@@ -98,9 +96,9 @@ pub struct DockerExecutor {
     images: image::ImagePuller,
     files: Option<TaskFiles>,
     pub(crate) task_sockets: Option<Arc<TaskSockets>>,
-    create_permits: Semaphore,
-    start_permits: Semaphore,
-    stop_permits: Semaphore,
+    create_throttle: Throttle,
+    start_throttle: Throttle,
+    stop_throttle: Throttle,
     /// Announces each attempted start or removal to the readers of followed logs.
     started_or_removed: broadcast::Sender<ContainerId>,
     driver: EngineDriver,
@@ -120,14 +118,17 @@ impl DockerExecutor {
     /// generated `resolv.conf` files.
     pub fn connect(docker_host: &str, driver: &str, resolver_dir: &Path) -> Result<Self, InvalidEngineAddress> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let client = EngineClient::new(docker_host)?;
+        let load = LoadProbe::new(client.endpoint.clone());
         Ok(Self {
-            client: EngineClient::new(docker_host)?,
+            client,
             images: image::ImagePuller::default(),
             files: None,
             task_sockets: None,
-            create_permits: Semaphore::new(cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX)),
-            start_permits: Semaphore::new((cores + 1).min(CONCURRENT_STARTS_MAX)),
-            stop_permits: Semaphore::new(CONCURRENT_STOPS_MAX),
+            create_throttle: Throttle::new(cores.div_ceil(2).min(CONCURRENT_CREATIONS_MAX), Some(load.clone())),
+            start_throttle: Throttle::new((cores + 1).min(CONCURRENT_STARTS_MAX), Some(load)),
+            // A slow stop waits for its grace period.
+            stop_throttle: Throttle::new(CONCURRENT_STOPS_MAX, None),
             started_or_removed: broadcast::Sender::new(NOTIFICATIONS_MAX),
             driver: EngineDriver::new(driver),
             api_sockets: ApiSockets::default(),
@@ -271,10 +272,11 @@ impl DockerExecutor {
     }
 
     async fn list(&self, label: String, filter: impl Fn(&&ContainerSummary) -> bool) -> Result<Vec<ListedContainer>, ExecutorError> {
-        let engine = self.client.engine().await?;
+        let engine = self.client.unless_hanging(self.client.engine()).await?;
         let filters = HashMap::from([("label".to_owned(), vec![label])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let list = engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+        let list = engine.docker().list_containers(Some(options)).map_err(|error| self.client.classify_error(&engine, error));
+        let list = self.client.unless_hanging(list).await?;
         Ok(list.iter().filter(filter).filter_map(container_state::listed_container).collect())
     }
 
@@ -303,6 +305,14 @@ impl Executor for DockerExecutor {
         })
     }
 
+    fn ping_engine(&self) -> ExecutorFuture<'_, ()> {
+        Box::pin(self.client.ping())
+    }
+
+    fn watch_process(&self, container: &str, pid: i64) -> Option<BoxFuture<'static, ()>> {
+        super::process_exit::watch_process(container, pid).inspect_err(|error| tracing::debug!(%error, pid, "cannot watch a process")).ok()
+    }
+
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
         Box::pin(self.driver.verify(&self.client, force))
     }
@@ -323,15 +333,16 @@ impl Executor for DockerExecutor {
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
-        Box::pin(throttled(&self.create_permits, async {
-            self.create_container(config).await.map_err(|error| self.driver.detect_fault(error))
-        }))
+        Box::pin(
+            self.create_throttle
+                .run(config.start_priority, async { self.create_container(config).await.map_err(|error| self.driver.detect_fault(error)) }),
+        )
     }
 
-    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
-        Box::pin(throttled(&self.start_permits, async move {
+    fn start<'a>(&'a self, task: TaskId, id: &'a ContainerId, priority: StartPriority) -> ExecutorFuture<'a, ()> {
+        Box::pin(self.start_throttle.run(priority, async move {
             let engine = self.client.engine().await?;
-            let docker = engine.slow_client(OPERATION_TIMEOUT);
+            let docker = engine.docker();
             let _permit = restricted::networks::permit_start(&self.client, self.isolation.get(), task, id).await?;
             let started = self.start_with_files(&engine, id, docker.start_container(id.as_str(), None::<StartContainerOptions>)).await?;
             self.notify_log_readers(id);
@@ -348,7 +359,7 @@ impl Executor for DockerExecutor {
     }
 
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {
-        Box::pin(throttled(&self.stop_permits, async move {
+        Box::pin(self.stop_throttle.run(StartPriority::First, async move {
             let engine = self.client.engine().await?;
             let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
             let options = StopContainerOptionsBuilder::new().t(seconds).build();
@@ -366,14 +377,14 @@ impl Executor for DockerExecutor {
     }
 
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
-        Box::pin(throttled(&self.stop_permits, async move {
+        Box::pin(self.stop_throttle.run(StartPriority::First, async move {
             let engine = self.client.engine().await?;
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-            let docker = engine.slow_client(OPERATION_TIMEOUT);
+            let docker = engine.docker();
             let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
             // Another client is removing the container. A second request reveals whether that succeeded.
             if removed.as_ref().is_err_and(|error| status_of(error) == Some(409)) {
-                until_removed(&docker, id).await;
+                until_removed(docker, id).await;
                 removed = docker.remove_container(id.as_str(), Some(options)).await;
             }
             self.notify_log_readers(id);
@@ -508,7 +519,7 @@ async fn create_from_image(
     config: &ContainerConfig,
     mut body: ContainerCreateBody,
 ) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {
-    let docker = engine.slow_client(OPERATION_TIMEOUT);
+    let docker = engine.docker();
     let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
     let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
     let created = docker.create_container(Some(options.clone()), quick_health::with_quick_health(engine, body.clone()).await).await;
@@ -530,7 +541,7 @@ fn is_name_taken(error: &BollardError) -> bool {
 async fn until_removed(docker: &Docker, id: &ContainerId) {
     let options = WaitContainerOptionsBuilder::new().condition("removed").build();
     let mut ended = std::pin::pin!(docker.wait_container(id.as_str(), Some(options)));
-    let _ = timeout(RESPONSE_TIMEOUT, ended.next()).await;
+    let _ = timeout(REMOVAL_WAIT_MAX, ended.next()).await;
 }
 
 /// Filters on the server. Otherwise every health check would produce two events.
@@ -560,18 +571,6 @@ fn container_event(message: &EventMessage) -> Option<ContainerEvent> {
         _ => return None,
     };
     Some(ContainerEvent { task, kind })
-}
-
-/// Runs `work` with a permit, and releases the permit after [`PERMIT_HOLD_MAX`] at the latest.
-async fn throttled<T>(semaphore: &Semaphore, work: impl Future<Output = T>) -> T {
-    let permit = semaphore.acquire().await.ok(); // The semaphore is never closed.
-    let mut work = std::pin::pin!(work);
-    tokio::select! {
-        biased;
-        done = &mut work => return done,
-        () = tokio::time::sleep(PERMIT_HOLD_MAX) => drop(permit),
-    }
-    work.await
 }
 
 #[cfg(test)]

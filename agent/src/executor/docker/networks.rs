@@ -39,6 +39,8 @@ use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
 
 /// Time for the data plane to set up or reject a new network.
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A slower inspection only postpones the removal of stale endpoints.
+const BUSY_AFTER: Duration = Duration::from_secs(5);
 /// Marks the engine networks that back cluster networks.
 const LABEL: &str = "com.docker.swarm.network";
 /// Marks a further engine network of a cluster network, which only the restricted stack in its value uses.
@@ -294,6 +296,21 @@ impl EngineNetworks for DockerExecutor {
             let on_ours = settings.filter(|(_, endpoint)| networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id)));
             let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
             Ok(ObservedNetworks { networks, endpoints, egress_bridges })
+        })
+    }
+
+    /// The engine holds the lock of a container during such an operation, and an inspection waits for that lock.
+    fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
+        Box::pin(async {
+            let engine = self.client.engine().await?;
+            let list = engine.docker().list_containers(Some(ListContainersOptionsBuilder::new().all(true).build())).await;
+            for id in list.map_err(|error| self.client.classify_error(&engine, error))?.into_iter().filter_map(|container| container.id) {
+                let Ok(inspected) = tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id)).await else {
+                    return Ok(true);
+                };
+                inspected?;
+            }
+            Ok(false)
         })
     }
 

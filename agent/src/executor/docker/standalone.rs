@@ -1,6 +1,6 @@
 //! Decides which standalone containers the agent starts or restarts, because its own absence has broken them.
 
-use super::{DockerExecutor, OPERATION_TIMEOUT, client::Engine, container_state::is_task, networks::depends_on};
+use super::{DockerExecutor, client::Engine, container_state::is_task, networks::depends_on};
 use crate::{
     chain,
     executor::{ExecutorError, ExecutorFuture},
@@ -24,10 +24,7 @@ enum Fault {
 
 impl StandaloneContainers for DockerExecutor {
     fn ping(&self) -> ExecutorFuture<'_, ()> {
-        Box::pin(async {
-            let engine = self.client.engine().await?;
-            engine.docker().ping().await.map(drop).map_err(|error| self.client.classify_error(&engine, error))
-        })
+        Box::pin(self.client.unless_hanging(self.client.ping()))
     }
 
     fn recover<'a>(&'a self, released: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {
@@ -55,7 +52,7 @@ impl DockerExecutor {
     async fn recover_container(&self, engine: &Engine, id: &str, released: &BTreeSet<String>) -> Result<(), ExecutorError> {
         let Some(inspected) = self.client.inspect_container(engine, id).await? else { return Ok(()) };
         let Some(fault) = self.fault_of(&inspected, released) else { return Ok(()) };
-        let docker = engine.slow_client(OPERATION_TIMEOUT);
+        let docker = engine.docker();
         let result = match fault {
             Fault::FailedStart => docker.start_container(id, None).await,
             Fault::ReleasedAddress | Fault::StaleSocket => docker.restart_container(id, None).await,

@@ -1,4 +1,5 @@
 use super::*;
+use crate::executor::throttle::SLOW_AFTER;
 use serde_json::json;
 
 #[test]
@@ -27,9 +28,9 @@ async fn slow_stops_do_not_block_removals() {
     let others = async {
         requests_rx.wait_for(|count| *count == CONCURRENT_STOPS_MAX).await.expect("the engine lives");
         tokio::time::pause();
-        tokio::time::advance(PERMIT_HOLD_MAX).await;
+        tokio::time::advance(SLOW_AFTER).await;
         tokio::time::resume();
-        timeout(PERMIT_HOLD_MAX, executor.remove(&other)).await
+        timeout(SLOW_AFTER, executor.remove(&other)).await
     };
     tokio::select! {
         _ = futures_util::future::join_all(stops) => unreachable!("they never end"),
@@ -55,14 +56,21 @@ fn engine_events_are_converted() {
     assert_eq!(read("exec_start: true", None), None);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_hanging_operation_releases_its_permit() {
-    let semaphore = Semaphore::new(1);
-    let stuck = throttled(&semaphore, std::future::pending::<()>());
-    let other = throttled(&semaphore, std::future::ready(()));
-    tokio::select! {
-        biased;
-        () = stuck => unreachable!("it never ends"),
-        () = other => {}
+#[tokio::test]
+async fn impatient_callers_share_one_request_for_the_version() {
+    let (requests_tx, mut requests_rx) = watch::channel(0);
+    let (dir, address) = stub_dockerd::engine(move |request| {
+        requests_tx.send_modify(|count| *count += usize::from(request.contains("/version")));
+        (if request.contains("/_ping") { 200 } else { stub_dockerd::SILENT }, String::new())
+    });
+    let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
+    for _ in 0..10 {
+        let round_trip = async { (requests_rx.wait_for(|count| *count > 0).await.is_ok(), executor.ping_engine().await.is_ok()) };
+        tokio::select! {
+            biased;
+            _ = executor.describe() => unreachable!("the engine is silent"),
+            results = round_trip => assert_eq!(results, (true, true)),
+        }
     }
+    assert_eq!(*requests_rx.borrow(), 1);
 }

@@ -19,7 +19,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The docker CLI gives up on a ping after two seconds.
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(1);
 const PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const VERSION_BYTES_MAX: usize = 1 << 20;
 
@@ -92,7 +93,7 @@ pub(crate) fn remove_server_headers(headers: &mut HeaderMap) {
 pub struct Engine {
     endpoint: Endpoint,
     cache: RwLock<InfoCache>,
-    probe_lock: Mutex<()>,
+    probe_lock: Arc<Mutex<()>>,
     disconnects: watch::Sender<u64>,
 }
 
@@ -116,7 +117,7 @@ impl Engine {
     /// Does not connect yet.
     #[must_use]
     pub fn new(endpoint: Endpoint) -> Arc<Self> {
-        Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Mutex::default(), disconnects: watch::Sender::new(0) })
+        Arc::new(Self { endpoint, cache: RwLock::default(), probe_lock: Arc::default(), disconnects: watch::Sender::new(0) })
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -134,19 +135,26 @@ impl Engine {
         Arc::clone(cache.current.as_ref().map_or(&cache.last, |current| &current.info))
     }
 
-    /// Probes the engine if the cache is invalid.
+    /// Like [`Self::info`], for a request that must work while the engine is down or slow.
+    pub(crate) async fn info_or_last(self: &Arc<Self>) -> Arc<EngineInfo> {
+        timeout(PROBE_WAIT_MAX, self.info()).await.ok().and_then(Result::ok).unwrap_or_else(|| self.last_info())
+    }
+
+    /// Probes the engine if the cache is invalid. The probe outlives its caller, because the engine starts processes for each one.
     pub(crate) async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
         if let Some(info) = self.current() {
             return Ok(info);
         }
-        let _one_at_a_time = self.probe_lock.lock().await;
+        let one_at_a_time = Arc::clone(&self.probe_lock).lock_owned().await;
         if let Some(info) = self.current() {
             return Ok(info);
         }
-        let timed_out = |_| BackendError::Timeout { endpoint: self.endpoint.clone(), after: PROBE_TIMEOUT };
-        let info = timeout(PROBE_TIMEOUT, self.probe()).await.map_err(timed_out)??;
-        tracing::info!(endpoint = %self.endpoint, api = %info.newest, "the engine responds");
-        Ok(info)
+        let engine = Arc::clone(self);
+        let probe = tokio::spawn(async move {
+            let _one_at_a_time = one_at_a_time;
+            engine.probe().await.inspect(|info| tracing::info!(endpoint = %engine.endpoint, api = %info.newest, "the engine responds"))
+        });
+        probe.await.map_err(|error| BackendError::broken(&self.endpoint, error))?
     }
 
     /// Probes the engine after each disconnect, so that the gateway's own responses also carry its version. Runs until dropped.
@@ -186,6 +194,7 @@ impl Engine {
         };
         let mut sender = backend::open::<Full<Bytes>>(&self.endpoint, invalidate).await?;
         let ping = self.fetch_for_probe(&mut sender, "/_ping").await?;
+        self.write().last = Arc::new(EngineInfo::from_responses(&ping.headers, &Bytes::new()));
         let version = self.fetch_for_probe(&mut sender, "/version").await?;
         let info = Arc::new(EngineInfo::from_responses(&ping.headers, &version.body));
         let is_closed = sender.is_closed();

@@ -16,14 +16,11 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use swarm_protocol::images::ImageName;
 use swarm_types::distribution::Distribution;
-use tokio::time::sleep;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const PING_INTERVAL: Duration = Duration::from_secs(5);
-const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Engine {
     /// Streams a request over a new connection.
@@ -67,19 +64,8 @@ impl Engine {
 
     /// Fails a request of another node if the engine hangs. No time limit fits all requests, because a prune may take minutes.
     pub(crate) async fn unless_hanging<T>(&self, response: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
-        let hangs = async {
-            loop {
-                sleep(PING_INTERVAL).await;
-                let ping = backend::fetch(self.endpoint(), Method::GET, "/_ping", PING_TIMEOUT, RESPONSE_BYTES_MAX).await;
-                if let Err(BackendError::Timeout { .. }) = ping {
-                    return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's Docker daemon does not respond");
-                }
-            }
-        };
-        tokio::select! {
-            response = response => response,
-            error = hangs => Err(error),
-        }
+        let hangs = |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's Docker daemon does not respond");
+        backend::unless_engine_hangs(self.endpoint(), response).await.map_err(hangs)?
     }
 
     /// Clamps the version prefix to the engine's range.

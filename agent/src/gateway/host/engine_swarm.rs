@@ -5,10 +5,8 @@ use crate::gateway::{backends::engine::Engine, http::status::ApiError};
 use crate::{backend, error_chain::chain, membership::NodeView};
 use http::{Method, StatusCode};
 use serde_json::Value;
-use std::{error::Error, time::Duration};
+use std::error::Error;
 
-/// A dockerd whose swarm has no leader responds to `/info` after up to 20 s.
-const INFO_TIMEOUT: Duration = Duration::from_secs(30);
 const INFO_BYTES_MAX: usize = 16 << 20;
 
 /// Succeeds on a member, so that `--force-new-cluster` always works. Succeeds without an engine too, because a node may join before its
@@ -19,7 +17,7 @@ pub(super) async fn reject_engine_in_swarm_mode(engine: &Engine, view: &NodeView
     }
     let endpoint = engine.endpoint();
     let read_info = async {
-        let response = backend::fetch(endpoint, Method::GET, "/info", INFO_TIMEOUT, INFO_BYTES_MAX).await?;
+        let response = backend::fetch_from_engine(endpoint, Method::GET, "/info", INFO_BYTES_MAX).await?;
         Ok::<Value, Box<dyn Error + Send + Sync>>(serde_json::from_slice(&response.body)?)
     };
     match read_info.await {

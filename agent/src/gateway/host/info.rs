@@ -1,6 +1,6 @@
 //! Serves `/_ping` and `/info`, which combine the engine's data with this node's swarm state.
 
-use super::HostApi;
+use super::{Engine, HostApi};
 use crate::gateway::http::{
     reply::{self, Body},
     status::{self, ApiError},
@@ -11,10 +11,14 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use std::{sync::Arc, time::Duration};
 use swarm_protocol::{ManagerPhase, ManagerStatus, NO_LEADER};
 use swarm_types::{LocalNodeState, SwarmInfo};
+use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 const INFO_BYTES_MAX: usize = 16 << 20;
+/// A busy engine responds within this time.
+const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 const SWARM: HeaderName = HeaderName::from_static("swarm");
 
@@ -26,13 +30,7 @@ const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuratio
 impl HostApi {
     pub(crate) async fn ping(&self, is_head: bool) -> Response<Body> {
         // A ping succeeds while the engine is down, because the rest of the API still works.
-        let info = match self.engine.info().await {
-            Ok(info) => info,
-            Err(error) => {
-                tracing::debug!(%error, "the engine does not respond to a ping");
-                self.engine.last_info()
-            }
-        };
+        let info = self.engine.info_or_last().await;
         let mut response = if is_head { reply::ok() } else { Response::new(reply::full(Bytes::from_static(b"OK"))) };
         let headers = response.headers_mut();
         let constants = [
@@ -48,14 +46,14 @@ impl HostApi {
 
     /// Replaces the `Swarm` section of the engine's response.
     pub(crate) async fn info(&self, request: Request<Incoming>, target: &Target) -> Result<Response<Body>, ApiError> {
-        let response = self.engine.forward(request, target).await?;
-        if !response.status().is_success() {
-            return Ok(response);
+        let read = read_engine_info(Arc::clone(&self.engine), request, target.clone());
+        let is_manager = self.membership.view().manager == ManagerView::Ready;
+        let (mut head, body) = if is_manager { self.info_cache.read_or_recall(read).await } else { read.await? }.into_parts();
+        if !head.status.is_success() {
+            return Ok(Response::from_parts(head, reply::full(body)));
         }
-        let (mut head, body) = response.into_parts();
-        let body = Limited::new(body, INFO_BYTES_MAX).collect().await.map_err(|error| unreadable(&error.to_string()))?;
         let mut info: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_slice(&body.to_bytes()).map_err(|error| unreadable(&error.to_string()))?;
+            serde_json::from_slice(&body).map_err(|error| unreadable(&error.to_string()))?;
         let swarm = self.swarm_info().await;
         // `docker info` prints only the top-level warnings. dockerd also copies its swarm warnings there.
         if !swarm.warnings.is_empty() {
@@ -77,6 +75,58 @@ impl HostApi {
             ManagerView::NotReady | ManagerView::Ready => self.membership.manager_status().await,
         };
         swarm_info(&view, manager)
+    }
+}
+
+async fn read_engine_info(engine: Arc<Engine>, request: Request<Incoming>, target: Target) -> InfoResult {
+    let (head, body) = engine.forward(request, &target).await?.into_parts();
+    let body = Limited::new(body, INFO_BYTES_MAX).collect().await.map_err(|error| unreadable(&error.to_string()))?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}
+
+type InfoResult = Result<Response<Bytes>, ApiError>;
+
+/// Lets a manager answer without its engine. The docker CLI requests `/info` for `node ls` and `stack deploy`.
+#[derive(Default)]
+pub(crate) struct InfoCache {
+    last: watch::Sender<Bytes>,
+    /// No further request reaches the engine before this one ends.
+    overdue: watch::Sender<Option<JoinHandle<InfoResult>>>,
+}
+
+impl InfoCache {
+    async fn read_or_recall(&self, read: impl Future<Output = InfoResult> + Send + 'static) -> Response<Bytes> {
+        const SLOW: &str = "it is slow or hangs";
+        if self.overdue.borrow().as_ref().is_some_and(|overdue| !overdue.is_finished()) {
+            return self.recall(SLOW);
+        }
+        let last = self.last.clone();
+        let mut reading = tokio::spawn(async move {
+            let response = read.await?;
+            if response.status().is_success() {
+                last.send_replace(response.body().clone());
+            }
+            Ok(response)
+        });
+        match timeout(ENGINE_WAIT_MAX, &mut reading).await {
+            Ok(Ok(Ok(response))) => response,
+            Ok(Ok(Err(ApiError { message, .. }))) => self.recall(&message),
+            Ok(Err(panic)) => self.recall(&panic.to_string()),
+            Err(_) => {
+                self.overdue.send_replace(Some(reading));
+                self.recall(SLOW)
+            }
+        }
+    }
+
+    fn recall(&self, reason: &str) -> Response<Bytes> {
+        let mut info: serde_json::Map<_, _> = serde_json::from_slice(&self.last.borrow()).unwrap_or_default();
+        let warning = format!("WARNING: only the section Swarm is current, because the Docker daemon does not respond: {reason}");
+        info.insert("Warnings".to_owned(), [warning].into());
+        info.insert("EngineError".to_owned(), reason.into());
+        let mut response = Response::new(serde_json::Value::Object(info).to_string().into());
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
     }
 }
 

@@ -27,4 +27,5 @@ pub(crate) struct HostApi {
     pub(crate) membership: Arc<dyn Membership>,
     pub(crate) networks: NetworkApi,
     pub(crate) doctor: Option<Arc<Doctor>>,
+    pub(crate) info_cache: Arc<info::InfoCache>,
 }

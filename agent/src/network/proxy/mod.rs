@@ -275,9 +275,12 @@ impl ProxyConnection {
     }
 
     async fn send_update(&mut self, config: &ProxyConfig, generation: Generation) -> Result<(), ControlError> {
+        // A missed heartbeat shows that the whole host was stalled. That time does not count against the proxy.
+        if self.sent_at.elapsed() > 2 * HEARTBEAT_INTERVAL {
+            self.unconfirmed.iter_mut().for_each(|update| update.at = Instant::now());
+        }
         if self.unconfirmed.front().is_some_and(|update| update.at.elapsed() > RESPONSE_TIMEOUT) {
-            // The agent itself may have been suspended, so the response may wait in the socket.
-            tokio::time::timeout(POLL_INTERVAL_CONNECTED, self.receive()).await.map_err(|_| ControlError::Timeout)??;
+            return Err(ControlError::Timeout);
         }
         let delta = config.changes_since(&self.sent);
         self.sent = config.clone();

@@ -13,10 +13,12 @@ impl Reconciler {
     /// Must follow each change of a goal, of a stopping task, and of the containers that run without a task.
     pub(super) fn update_start_permissions(&self) {
         let is_due = |entry: &&TaskEntry| entry.goal() == TaskGoal::Running && entry.record.status.state <= TaskState::Starting;
-        let mut due = self.tasks.values().filter(is_due).peekable();
-        if due.peek().is_none() {
+        let mut due = Vec::from_iter(self.tasks.values().filter(is_due));
+        if due.is_empty() {
             return;
         }
+        // The actors reach the engine in about the order in which they wake.
+        due.sort_by_key(|entry| entry.template.as_ref().map(|(task, _)| task.start_priority));
         let gate = self.start_gate();
         for entry in due {
             let may_start = gate.as_ref().is_some_and(|gate| gate.admits(&entry.record));

@@ -31,6 +31,10 @@ impl Netns {
         Self::open(Path::new("/proc/thread-self/ns/net"))
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Opens a named namespace, if it exists.
     pub fn find(name: &str) -> Result<Option<Self>, Error> {
         let path = Path::new(NETNS_DIR).join(name);

@@ -25,7 +25,7 @@ const TABLE: &str = "swarm-dns";
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(13);
 
 /// The description of one container's redirect.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Redirect {
     /// The address to which the container sends its queries. [`EMBEDDED_RESOLVER`] still gets those for names outside the cluster.
     pub resolver: IpAddr,

@@ -1,11 +1,13 @@
 //! Serves DNS over UDP and TCP on the gateway addresses, and inside the containers that have a redirect.
 
+mod handover;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
@@ -52,6 +54,8 @@ pub struct Counters {
 pub struct Server {
     shared: Arc<ServerState>,
     listeners: Mutex<HashMap<String, Listener>>,
+    /// Their loops own them.
+    sockets: Mutex<Vec<Weak<Sockets>>>,
 }
 
 #[derive(Debug)]
@@ -86,6 +90,13 @@ pub struct RedirectListener {
     _loops: JoinSet<()>,
 }
 
+#[derive(Debug)]
+struct Sockets {
+    origin: QueryOrigin,
+    datagrams: UdpSocket,
+    streams: TcpListener,
+}
+
 /// The place at which a socket listens.
 #[derive(Debug)]
 enum QueryOrigin {
@@ -116,7 +127,7 @@ impl Server {
             streams: Limits::new(STREAMS_MAX.0, STREAMS_MAX.1),
             counts: AtomicCounters::default(),
         };
-        Self { shared: Arc::new(shared), listeners: Mutex::default() }
+        Self { shared: Arc::new(shared), listeners: Mutex::default(), sockets: Mutex::default() }
     }
 
     /// Replaces the tables, starting with the next query.
@@ -180,11 +191,18 @@ impl Server {
         let streams = TcpListener::from_std(streams.into()).map_err(failed)?;
         let udp_port = datagrams.local_addr().map_err(failed)?.port();
         let tcp_port = streams.local_addr().map_err(failed)?.port();
+        Ok((self.serve(Sockets { origin, datagrams, streams }), udp_port, tcp_port))
+    }
+
+    fn serve(&self, sockets: Sockets) -> JoinSet<()> {
+        let sockets = Arc::new(sockets);
+        let mut all = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|sockets| sockets.strong_count() > 0);
+        all.push(Arc::downgrade(&sockets));
         let mut loops = JoinSet::new();
-        let origin = Arc::new(origin);
-        loops.spawn(serve_datagrams(self.shared.clone(), origin.clone(), datagrams));
-        loops.spawn(serve_streams(self.shared.clone(), origin, streams));
-        Ok((loops, udp_port, tcp_port))
+        loops.spawn(serve_datagrams(self.shared.clone(), sockets.clone()));
+        loops.spawn(serve_streams(self.shared.clone(), sockets));
+        loops
     }
 
     pub fn close(&self, network: &str) {
@@ -207,8 +225,10 @@ fn open(to: SocketAddr, kind: Type) -> io::Result<Socket> {
         IpAddr::V4(_) => socket.set_freebind_v4(true)?,
         IpAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
-    if kind == Type::STREAM {
+    // The standby of the previous agent may still have the port. The newer socket gets all datagrams.
+    if to.port() == PORT {
         socket.set_reuse_address(true)?;
+        socket.set_reuse_port(kind == Type::STREAM)?;
     }
     socket.bind(&to.into())?;
     if kind == Type::STREAM {
@@ -300,8 +320,8 @@ enum ForwardTarget {
     Embedded(Netns),
 }
 
-async fn serve_datagrams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, socket: UdpSocket) {
-    let socket = Arc::new(socket);
+async fn serve_datagrams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
+    let Sockets { origin, datagrams: socket, .. } = &*sockets;
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     let mut in_flight = JoinSet::new();
     loop {
@@ -316,17 +336,17 @@ async fn serve_datagrams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, soc
             }
         };
         let query = &buffer[..length];
-        match shared.decide(&origin, from.ip(), query, Transport::Udp) {
+        match shared.decide(origin, from.ip(), query, Transport::Udp) {
             Action::Ignore => {}
             // The client retries if the response is lost.
             Action::Reply(reply) => drop(socket.send_to(&reply, from).await),
             Action::ForwardTo(target, permit) => {
                 let shared = shared.clone();
-                let socket = socket.clone();
+                let sockets = sockets.clone();
                 let query = query.to_vec();
                 in_flight.spawn(async move {
                     let answer = shared.query_upstream(&target, &query, Transport::Udp).await;
-                    drop(socket.send_to(&answer, from).await);
+                    drop(sockets.datagrams.send_to(&answer, from).await);
                     drop(permit);
                 });
             }
@@ -334,7 +354,8 @@ async fn serve_datagrams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, soc
     }
 }
 
-async fn serve_streams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, listener: TcpListener) {
+async fn serve_streams(shared: Arc<ServerState>, sockets: Arc<Sockets>) {
+    let Sockets { origin, streams: listener, .. } = &*sockets;
     let mut streams = JoinSet::new();
     loop {
         while streams.try_join_next().is_some() {}
@@ -342,10 +363,10 @@ async fn serve_streams(shared: Arc<ServerState>, origin: Arc<QueryOrigin>, liste
             Ok((stream, from)) => {
                 if let Some(permit) = shared.streams.take(origin.client(from.ip()).1) {
                     let shared = shared.clone();
-                    let origin = origin.clone();
+                    let sockets = sockets.clone();
                     streams.spawn(async move {
                         // An error affects only this client's connection.
-                        let _ = serve_stream(&shared, &origin, stream, from.ip()).await;
+                        let _ = serve_stream(&shared, &sockets.origin, stream, from.ip()).await;
                         drop(permit);
                     });
                 }

@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 /// The names on one network. They are case-insensitive.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
     name: String,
     subnets: Vec<IpNet>,
@@ -111,7 +112,7 @@ impl Zone {
 }
 
 /// Where to forward queries for names outside the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Forward {
     /// To the servers that the host uses.
     #[default]
@@ -124,14 +125,14 @@ pub enum Forward {
 }
 
 /// A container that may send queries.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Client {
     /// Network ids in lookup order.
     pub networks: Vec<String>,
     pub forward: Forward,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tables {
     /// The networks of this node by id.
     pub zones: HashMap<String, Arc<Zone>>,

@@ -21,7 +21,7 @@ use crate::netfilter::data_path_filter::DataPathFilter;
 use crate::netfilter::ipv6_egress::{self, EgressBridge, HostEgress};
 use crate::netfilter::load_balancer::{Table, block};
 use crate::netfilter::table_loader::{LoadedTable, load};
-use crate::netfilter::{nft, peer_usage};
+use crate::netfilter::{lost_masquerade, nft, peer_usage};
 use crate::report::Report;
 
 /// The engine's default names for bridges, as nftables patterns.
@@ -65,9 +65,10 @@ impl Isolation {
         let has_egress = HostEgress::observe()?.needs_rules();
         let mut families = settings.families.clone();
         families.extend(has_egress.then_some(Family::V6));
+        let masquerade = lost_masquerade::plan_chain(prefix)?;
         let with_previous = |family: &Family| {
             let position = previous.iter().position(|loaded| loaded.table.family == *family);
-            (table(prefix, *family, &settings, &bridges, has_egress), position.map(|position| previous.swap_remove(position)))
+            (table(prefix, *family, &settings, &bridges, has_egress, &masquerade), position.map(|position| previous.swap_remove(position)))
         };
         let tables: Vec<_> = families.iter().map(with_previous).collect();
         let is_unchanged = tables.iter().all(|(table, before)| before.as_ref().is_some_and(|before| before.table == *table));
@@ -79,6 +80,7 @@ impl Isolation {
 
     pub(crate) fn remove(&mut self, prefix: Prefix) -> Result<(), Error> {
         *self = Self::default();
+        lost_masquerade::remove_record(prefix)?;
         nft::delete(Family::V4, &prefix.isolation_table())?;
         if has_ipv6() { nft::delete(Family::V6, &prefix.isolation_table()) } else { Ok(()) }
     }
@@ -150,7 +152,7 @@ async fn observe_devices(kernel: &Kernel, vtep: Option<IpAddr>) -> Result<Vec<Ho
     Ok(links.iter().filter_map(describe).collect())
 }
 
-fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges, has_egress: bool) -> Table {
+fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges, has_egress: bool, masquerade: &str) -> Table {
     let data_port = settings.data_port;
     let rules = |side: &str, names: &[String], verdict: &str| -> Vec<String> {
         names.iter().map(|name| format!("{side} \"{name}\" {verdict}")).collect()
@@ -179,6 +181,9 @@ fn table(prefix: Prefix, family: Family, settings: &Settings, bridges: &Bridges,
     block(&mut base, "chain clamped", &[vec![hook("forward")], clamped].concat());
     if has_egress && family == Family::V6 {
         ipv6_egress::add_chains(&mut base);
+    }
+    if family == Family::V4 {
+        base.push_str(masquerade);
     }
     Table::of_chains(family, prefix.isolation_table(), base)
 }

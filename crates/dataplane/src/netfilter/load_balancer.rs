@@ -213,6 +213,11 @@ pub(crate) fn network_table(network: &Network, desired: &DesiredState, is_ingres
         block(&mut base, "chain proxied", &["type filter hook forward priority filter; policy accept;".into(), forged, replies_only]);
     }
     block(&mut base, "chain post", &post);
+    if family == Family::V4 {
+        // After a crash of the agent, a resolver repeats an unanswered query but fails on a refused one. The offset is that of the port.
+        let refusal = "icmp type destination-unreachable icmp code port-unreachable @th,240,16 53 drop".into();
+        block(&mut base, "chain dns_refusals", &["type filter hook output priority filter; policy accept;".into(), refusal]);
+    }
     if let Some(mtu) = network.tcp_mtu {
         // An ICMP error may not reach the client of a published port. The kernel never raises the option.
         let segment_bytes = mtu.saturating_sub(if family == Family::V4 { 40 } else { 60 });

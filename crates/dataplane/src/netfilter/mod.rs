@@ -7,6 +7,7 @@ pub(crate) mod firewall;
 pub(crate) mod ipv6_egress;
 pub(crate) mod isolation;
 pub(crate) mod load_balancer;
+pub(crate) mod lost_masquerade;
 mod mesh_marks;
 pub(crate) mod nf_tables;
 pub(crate) mod nft;

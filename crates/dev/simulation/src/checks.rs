@@ -15,7 +15,17 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     mesh_ports(now)?;
     crate::canary::check_tasks(now)?;
     forged_reports(now)?;
+    deferred_stops(now)?;
     now.nodes().try_for_each(|node| resources(now, node.id()))
+}
+
+/// A replaced task with data never serves again.
+fn deferred_stops(state: &State) -> Result<(), String> {
+    let has_data = |task: &Task| state.spec(task.spec).is_some_and(|spec| swarm_types::volumes::has_local_data(&spec.template));
+    match state.tasks().find(|task| task.deferred_stop().is_some() && has_data(task)) {
+        Some(task) => Err(format!("task {} keeps writing beside its successor", task.id)),
+        None => Ok(()),
+    }
 }
 
 /// A node may report the status of its own tasks only.

@@ -261,6 +261,20 @@ impl Host {
         Some(dockerd.process.clone()).filter(Process::alive)
     }
 
+    /// Limits the running dockerd, its containerd and their future helpers to this share of one core. Containers have no limit.
+    ///
+    /// With cgroup v2 a container must have run on the host, because that enables the controller.
+    pub fn limit_engine_cpu(&self, percent: u32) -> Result<()> {
+        let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+        let (root, quota) = if is_unified { ("/sys/fs/cgroup", "cpu.max") } else { ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us") };
+        let group = Path::new(root).join(format!("swarm-bed-{}/engine", self.name.replace("-h", "/h")));
+        fs::create_dir_all(&group)?;
+        // The default period is 100 ms.
+        fs::write(group.join(quota), (percent * 1000).to_string())?;
+        let mut engine = self.processes().into_iter().filter(|process| ["dockerd", "containerd"].contains(&process.program()));
+        engine.try_for_each(|process| Ok(fs::write(group.join("cgroup.procs"), process.pid.to_string())?))
+    }
+
     /// Disconnects the host from the switch. Its peers see only silence.
     pub fn disconnect(&self) -> Result<()> {
         self.switch.set_link(self.number, false)

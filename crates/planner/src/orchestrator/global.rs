@@ -3,7 +3,7 @@
 use super::{
     affinity::admits_global_task,
     handover::{cancel_abandoned_handover, start_ready_tasks},
-    restart::{restart, should_restart, stopping_predecessor, waits_until},
+    restart::{deferred_stop::defer_if_node_is_down, restart, should_restart, stopping_predecessor, waits_until},
     service_pass::ServicePass,
 };
 use crate::{
@@ -55,6 +55,7 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             pass.finish_stopping(key, task);
         } else if eligibility == NodeEligibility::Unavailable {
             let frees_slot = should_restart(pass, task);
+            defer_if_node_is_down(pass, key, task);
             pass.stop(key, task.id, frees_slot);
         } else if eligibility == NodeEligibility::Unsuitable {
             pass.stop(key, task.id, true);

@@ -92,7 +92,7 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
 }
 
 /// The status of an unschedulable task is that of the previous pass.
-fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let Some(template) = pass.planning.template(task.spec) else { return false };
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let loads = &*pass.planning.loads;
@@ -117,7 +117,7 @@ fn blocks_down_slot(pass: &mut ServicePass<'_, '_>, holder: &Task) -> bool {
 }
 
 /// Whether `task` is unschedulable, and fits on the node of `old` without `old`.
-fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
+pub(super) fn fits_in_place_of(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task) -> bool {
     let (Some(template), Some(node)) = (pass.planning.template(task.spec).filter(|_| is_unschedulable(task)), old.node_id) else {
         return false;
     };

@@ -57,7 +57,12 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
             return Progress::Partial;
         }
         reload::reload_slot(&mut pass, *key);
-        if pass.is_global { global::reconcile_slot(&mut pass, *key) } else { replicated::reconcile_slot(&mut pass, *key) }
+        if pass.is_global {
+            global::reconcile_slot(&mut pass, *key)
+        } else {
+            replicated::reconcile_slot(&mut pass, *key)
+        }
+        restart::deferred_stop::advance_slot(&mut pass, *key);
     }
     let scaled = if pass.is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
     let updated = updater::advance_update(&mut pass, &keys);

@@ -4,7 +4,7 @@ use super::{
     canary, drain,
     handover::{cancel_abandoned_handover, start_ready_tasks},
     relocation,
-    restart::{restart, stopping_predecessor, waits_until},
+    restart::{deferred_stop::defer_if_node_is_down, restart, stopping_predecessor, waits_until},
     service_pass::ServicePass,
 };
 use crate::{
@@ -37,7 +37,10 @@ pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 Some(node) if is_drained(node) => drain::move_task(pass, key, task),
                 Some(node) if may_run_tasks(Some(node)) && is_draining(task) => drain::cancel_move(pass, key, task),
                 Some(node) if may_run_tasks(Some(node)) => {}
-                _ => restart(pass, key, task),
+                _ => {
+                    defer_if_node_is_down(pass, key, task);
+                    restart(pass, key, task);
+                }
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Decides whether a task that ended or lost its node is restarted, and how long its replacement waits.
 
+pub(super) mod deferred_stop;
+
 use super::service_pass::ServicePass;
 use crate::{
     defaults::FAILURE_WINDOW,
@@ -125,7 +127,7 @@ fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
 
 /// Whether the task is being stopped on a node that can report its end.
 fn is_stopping(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    !is_desired(task) && is_on_node(task) && pass.is_node_alive(task.node_id)
+    !is_desired(task) && is_on_node(task) && pass.is_node_alive(task.node_id) && task.deferred_stop().is_none()
 }
 
 /// Returns the time until which the task may be neither started nor replaced, or `None` if it need not wait.

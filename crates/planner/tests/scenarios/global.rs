@@ -43,11 +43,11 @@ fn drained_and_dead_nodes_get_their_task_again_when_they_are_back() {
     world.settle();
     world.activate("n1");
     assert_eq!(world.step(), "create agent.n1 on n1\n");
-    // The old task may still run on the node that was down. It must stop first.
+    // The old task may still run on the node that was down.
     world.node_state("n2", NodeState::Ready);
-    assert_eq!(world.step(), "prepare agent.n2 on n2\n");
+    assert_eq!(world.step(), "serve agent.n2 on n2\ncreate agent.n2 on n2\n");
     world.run_agents();
-    assert_eq!(world.step(), "start agent.n2 on n2\n");
+    assert_eq!(world.step(), "release agent.n2 on n2\n");
 }
 
 #[test]

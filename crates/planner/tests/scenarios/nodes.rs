@@ -1,5 +1,7 @@
 //! Tests how tasks react when nodes are drained, lost, removed or changed.
 
+mod returns;
+
 use crate::world::{GIB, World, constrain, reserve_memory};
 use swarm_types::{Availability, Mount, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder};
 

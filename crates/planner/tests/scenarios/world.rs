@@ -205,7 +205,8 @@ impl World {
                 TaskState::Ready => TaskState::Ready,
                 _ => TaskState::Running,
             };
-            if is_ready && task.status.state < next {
+            let primary = task.primary().and_then(|id| self.state.task(id)).unwrap_or(task);
+            if is_ready && task.status.state < next && primary.deferred_stop().is_none() {
                 reports.entry(node).or_default().push((task.id, self.status(next)));
             }
         }
@@ -433,6 +434,9 @@ impl World {
             (true, TaskState::Running | TaskState::Complete) => format!("start {name} on {node}"),
             (true, TaskState::Shutdown) => format!("stop {name} on {node}"),
             (true, TaskState::Remove) => format!("remove {name} on {node}"),
+            _ if old.deferred_stop != new.deferred_stop => {
+                format!("{} {name} on {node}", if new.is_in_service() { "serve" } else { "release" })
+            }
             _ if old.replaced != new.replaced => format!("{} {name}", if new.replaced { "supersede" } else { "keep" }),
             _ => format!("wait {name}: {}", new.status.err),
         }

@@ -129,7 +129,10 @@ impl TaskStatus {
     #[must_use]
     pub fn to_api(&self) -> Self {
         let mut status = self.clone();
-        status.container_status.iter_mut().for_each(|container| container.has_anonymous_volume = false);
+        if let Some(container) = &mut status.container_status {
+            container.has_anonymous_volume = false;
+            container.has_exited = false;
+        }
         status
     }
 
@@ -155,6 +158,9 @@ pub struct ContainerStatus {
     /// Whether the running container has a volume that no successor gets, as for a `VOLUME` of its image. The API omits this field.
     #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
     pub has_anonymous_volume: bool,
+    /// Whether the process of a running task is gone, and the engine has not reported its exit code yet. The API omits this field.
+    #[serde(rename = "Exited", skip_serializing_if = "is_default")]
+    pub has_exited: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -132,7 +132,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
 /// Whether a task change must reach the task's node. A status change counts only if it assigns or ends the task.
 fn affects_node(old: &Task, new: &Task) -> bool {
     let key = |t: &Task| (t.node_id, t.desired_state, t.spec, t.slot, t.status.state >= TaskState::Assigned, t.status.state.is_terminal());
-    key(old) != key(new) || old.attachments != new.attachments
+    key(old) != key(new) || old.attachments != new.attachments || old.deferred_stop != new.deferred_stop
 }
 
 /// The full table of a network, or the data path addresses of all nodes, at a log index.

@@ -252,7 +252,7 @@ pub(super) fn node_network(network: &Network) -> NodeNetwork {
 /// The parts of a task that other nodes see.
 fn visible_fields(task: &std::sync::Arc<Task>) -> (bool, Option<&str>, Option<NodeId>, &[swarm_state::Attachment], &[PortConfig]) {
     // The container id is known earlier, but becomes a DNS name only when the task is in service.
-    let named = in_service(task).then(|| short_id(task).unwrap_or_default());
+    let named = task.is_in_service().then(|| short_id(task).unwrap_or_default());
     (is_endpoint(task), named, task.node_id, &task.attachments, task.open_ports())
 }
 
@@ -262,10 +262,6 @@ fn is_endpoint(task: &Task) -> bool {
 
 fn is_endpoint_on(task: &Task, network: NetworkId) -> bool {
     is_endpoint(task) && task.attachments.iter().any(|attachment| attachment.network == network)
-}
-
-fn in_service(task: &Task) -> bool {
-    task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
 }
 
 fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEndpoint> {
@@ -288,12 +284,12 @@ fn endpoint(state: &State, network: NetworkId, task: &Task) -> Option<NetworkEnd
         name: task.full_name(spec),
         aliases: resolvable_names(guest, config_of(spec, network).iter().flat_map(|c| &c.aliases)),
         // Unrelated services share the ingress network, so it has no task aliases.
-        task_aliases: if !is_ingress && task.service_id.is_some() && in_service(task) {
+        task_aliases: if !is_ingress && task.service_id.is_some() && task.is_in_service() {
             task_aliases(state, task, spec, guest)
         } else {
             Vec::new()
         },
-        in_service: in_service(task),
+        in_service: task.is_in_service(),
         host_ports: ports.cloned().collect(),
         is_proxy_only: is_ingress
             && spec.service_labels.contains_key(ROUTE_LABEL)

@@ -107,7 +107,7 @@ impl ProxyTable {
         let service = task.service_id?;
         let ports = self.ports.get(&service)?;
         let node = task.node_id.filter(|_| super::is_endpoint(task))?;
-        let readiness = if super::in_service(task) {
+        let readiness = if task.is_in_service() {
             Readiness::InService
         } else if (task.by_update || task.drain_deadline.is_some()) && task.desired_state <= TaskState::Running {
             Readiness::Expected

@@ -251,7 +251,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         spec: task.spec,
         slot: task.slot,
         primary: task.primary(),
-        desired_state: task.desired_state,
+        desired_state: if is_stop_deferred(state, task) { TaskState::Running } else { task.desired_state },
         recorded_state: task.status.state,
         attachments: networks::attachments(state, task),
         generic_resources: task.generic_resources.to_vec(),
@@ -259,7 +259,14 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         restriction: task_restriction(state, task),
         existing_volumes: swarm_planner::existing_volumes(state, task),
         awaits_volumes: swarm_planner::awaits_volumes(state, task),
+        start_priority: super::start_priority::choose_start_priority(state, task),
     }
+}
+
+/// A sidecar runs as long as its primary.
+fn is_stop_deferred(state: &State, task: &Task) -> bool {
+    let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
+    task.status.state == TaskState::Running && task.desired_state == TaskState::Shutdown && primary.deferred_stop().is_some()
 }
 
 fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {

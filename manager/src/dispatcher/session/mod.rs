@@ -3,6 +3,7 @@
 pub(super) mod assignments;
 pub(super) mod digests;
 pub(super) mod outbox;
+mod start_priority;
 pub(super) mod wake_ups;
 
 use super::{
@@ -111,7 +112,7 @@ impl Session {
             Ok(Ok(FromAgent::Hello(hello))) => hello,
             Ok(Ok(_)) => return SessionEnd::Close(CloseReason::Refused("a session must begin with a hello".into())),
             Ok(Err(end)) => return end,
-            Err(_) => return SessionEnd::Close(CloseReason::Refused("timed out waiting for the hello".into())),
+            Err(_) => return SessionEnd::Close(CloseReason::TryAnotherManager("timed out waiting for the hello".into())),
         };
         let node_id = hello.node_id;
         if let Err(end) = Box::pin(self.check_hello(&mut hello, peer)).await {

@@ -18,6 +18,7 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         host_settings: Default::default(),
         restriction: None,
         existing_volumes: [].into(),
+        start_priority: Default::default(),
         task_id,
         node_id: NodeId::from_random([2; 16]),
         service_id: Some(ServiceId::from_random([3; 16])),

@@ -187,7 +187,7 @@ impl<'a> RestrictedImage<'a> {
         &self,
         auth: Option<&RegistryAuth>,
     ) -> Result<backend::BufferedResponse, Box<dyn std::error::Error + Send + Sync>> {
-        let endpoint = self.sources.client.endpoint()?;
+        let endpoint = self.sources.client.endpoint.clone();
         let mut request = Request::get(format!("/distribution/{}/json", self.name)).header(header::HOST, "docker");
         if let Some(auth) = auth {
             request = request.header(REGISTRY_AUTH, auth.header());

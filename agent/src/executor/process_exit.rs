@@ -1,0 +1,23 @@
+//! Detects the exit of a container's process without the engine. A stopping dockerd closes its API before it stops its containers.
+
+use futures_util::future::BoxFuture;
+use std::{
+    fs, io,
+    os::fd::{FromRawFd as _, OwnedFd, RawFd},
+};
+use tokio::io::{Interest, unix::AsyncFd};
+
+/// Returns a future that ends with the process. Fails before Linux 5.3, and if the engine runs in another PID namespace.
+pub(super) fn watch_process(container: &str, pid: i64) -> io::Result<BoxFuture<'static, ()>> {
+    // SAFETY: the call takes no pointer.
+    let fd = nix::errno::Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
+    // SAFETY: the descriptor is new and has no other owner.
+    let pidfd = unsafe { OwnedFd::from_raw_fd(RawFd::try_from(fd).map_err(io::Error::other)?) };
+    if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(container) {
+        return Err(io::Error::other("the process does not belong to the container"));
+    }
+    // SAFETY: an `OwnedFd` keeps the same open descriptor for its whole lifetime.
+    let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) }?;
+    // The wait fails only when the runtime shuts down.
+    Ok(Box::pin(async move { drop(pidfd.readable().await) }))
+}

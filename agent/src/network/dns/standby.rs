@@ -1,0 +1,89 @@
+//! A process that answers the DNS queries of containers from the last tables while the agent is stopped.
+//!
+//! It runs as long as its marker file exists. The next agent locks that file at its start, and removes it when it serves DNS itself.
+
+use crate::network::RESOLV_CONF;
+use nix::fcntl::{Flock, FlockArg};
+use std::{
+    fs::File,
+    io,
+    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+use swarm_dataplane::dns::Server;
+
+/// The subcommand that calls [`run_dns_standby`] with a state directory.
+pub const DNS_STANDBY_SUBCOMMAND: &str = "dns-standby";
+/// The file in the state directory that a running agent holds locked.
+pub(crate) const AGENT_LOCK: &str = "agent.lock";
+const MARKER: &str = "dns-standby.lock";
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The standby finishes its open queries during these checks.
+const CHECKS_BEFORE_EXIT: u32 = 3;
+
+/// The agent's side.
+#[derive(Debug)]
+pub(in crate::network) struct DnsStandby {
+    state_dir: PathBuf,
+    /// The marker of the previous agent's standby.
+    inherited: Mutex<Option<Flock<File>>>,
+}
+
+impl DnsStandby {
+    pub(in crate::network) fn adopt(state_dir: &Path) -> Self {
+        Self { state_dir: state_dir.to_owned(), inherited: Mutex::new(File::open(state_dir.join(MARKER)).and_then(lock).ok()) }
+    }
+
+    /// Ends the standby of the previous agent, if there is one.
+    pub(in crate::network) fn dismiss(&self) {
+        if self.inherited.lock().unwrap_or_else(PoisonError::into_inner).take().is_some()
+            && let Err(error) = swarm_files::remove_if_exists(&self.state_dir.join(MARKER))
+        {
+            tracing::warn!(%error, "could not remove the marker of the DNS standby");
+        }
+    }
+
+    /// Does nothing if no container uses the server. Blocks.
+    pub(in crate::network) fn spawn(&self, server: &Server) -> io::Result<()> {
+        if server.tables().clients.is_empty() || server.listening().is_empty() {
+            return Ok(());
+        }
+        self.dismiss();
+        // The lock must last as long as that of the state directory.
+        std::mem::forget(lock(File::create(self.state_dir.join(MARKER))?)?);
+        // An upgrade may have replaced the program's file.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("swarm-agent").arg(DNS_STANDBY_SUBCOMMAND).arg(&self.state_dir);
+        command.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+        server.hand_over(command)
+    }
+}
+
+/// Runs the standby. Fails unless an agent started it.
+pub fn run_dns_standby(state_dir: &Path) -> io::Result<()> {
+    let marker = File::open(state_dir.join(MARKER))?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let server = Server::new(RESOLV_CONF.into());
+        // SAFETY: only `DnsStandby::spawn` uses the subcommand, and it leads here once.
+        let _loops = unsafe { server.take_over() }?;
+        let mut checks = 0;
+        while checks < CHECKS_BEFORE_EXIT {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            // An agent of 0.1 knows no marker, and needs the ports for itself.
+            let has_older_agent = is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
+            checks = if has_older_agent || marker.metadata()?.nlink() == 0 { checks + 1 } else { 0 };
+        }
+        Ok(())
+    })
+}
+
+fn lock(file: File) -> io::Result<Flock<File>> {
+    Flock::lock(file, FlockArg::LockShared).map_err(|(_, errno)| errno.into())
+}
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
+}

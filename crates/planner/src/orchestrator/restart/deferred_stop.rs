@@ -1,0 +1,85 @@
+//! Lets a task whose node was down serve again until its successor runs.
+//!
+//! The planner replaces the tasks of a node that is down, although they may still run. If the node returns before the successors run,
+//! these tasks may be the last that can serve. Their desired state is `shutdown`, as in Docker, and the dispatcher withholds it.
+//!
+//! Invariant: the stop of a task that must not run twice is never deferred.
+
+use crate::orchestrator::{
+    drain::has_single_writer_storage,
+    handover::{fits_anywhere, fits_in_place_of},
+    restart::should_restart,
+    service_pass::ServicePass,
+    update_settings::UpdateSettings,
+};
+use crate::{
+    defaults::PROGRESS_DEADLINE,
+    predicates::{is_desired, is_unschedulable},
+    service_status::replicas,
+    slots::SlotKey,
+};
+use swarm_state::{DeferredStop, Task};
+use swarm_types::{Availability, NodeState, ServiceSpec, TaskState, host_access::HostOption, volumes::has_local_data};
+
+/// Marks a desired task that this pass stops. [`advance_slot`] must follow, because it checks the other conditions.
+pub(crate) fn defer_if_node_is_down(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
+    if task.status.state == TaskState::Running && !pass.is_node_alive(task.node_id) && !pass.is_job && should_restart(pass, task) {
+        pass.edit(key, task.id, |task| task.deferred_stop = Some(DeferredStop::NodeDown));
+    }
+}
+
+pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    for task in pass.tasks(key).iter().filter(|task| task.deferred_stop().is_some()) {
+        let next = plan_deferral(pass, key, task);
+        if next != task.deferred_stop {
+            pass.edit(key, task.id, |task| task.deferred_stop = next);
+        }
+    }
+}
+
+/// Returns `None` if the task must stop now.
+fn plan_deferral(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> Option<DeferredStop> {
+    let node = pass.planning.node(task.node_id)?.clone();
+    let may_stay = node.api.spec.availability != Availability::Drain && !pass.is_outdated(task) && pass.template_for(task).fits(&node);
+    let tasks = pass.tasks(key);
+    if !may_stay || !may_run_twice(pass, task) || tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running) {
+        return None;
+    }
+    if node.api.status.state == NodeState::Down {
+        return Some(DeferredStop::NodeDown);
+    }
+    let successor = tasks.iter().rfind(|other| is_desired(other))?;
+    if is_unschedulable(successor) {
+        // The deadline ends a wait for anything else that such tasks hold, for example the last addresses of a network.
+        let deadline = node.state_since.after(PROGRESS_DEADLINE);
+        if deadline <= pass.planning.now || fits_in_place_of(pass, successor, task) && !fits_anywhere(pass, successor) {
+            return None;
+        }
+        pass.recheck_at(deadline, key);
+    }
+    Some(DeferredStop::Serving)
+}
+
+/// Whether the task may run beside its successor, also on one node.
+fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    let state = pass.planning.state;
+    let service = pass.service();
+    let spec = &service.current.spec;
+    // A template such as `{{.Task.Slot}}` gives each replica an identity of its own.
+    let mut identities = spec.task_template.container_spec.iter().flat_map(|container| container.env.iter().chain([&container.hostname]));
+    let is_singleton = pass.is_global || replicas(&service) == 1 || identities.any(|text| text.contains("{{"));
+    let stops_first = spec.update_config.is_some() && !UpdateSettings::of(&service).start_first;
+    let uses_host = |spec: &ServiceSpec| {
+        has_local_data(&spec.task_template)
+            || spec.labels.contains_key(HostOption::Device.label())
+            || spec.task_template.networks.iter().any(|network| network.target == "host")
+    };
+    let sidecars = state.sidecars_of(spec).map(|sidecar| &sidecar.current);
+    let is_exclusive = is_singleton && stops_first
+        || has_single_writer_storage(state, &service)
+        || service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec))
+        // A node-local network may have a single address.
+        || task.attachments.iter().any(|attachment| attachment.addresses.is_empty());
+    // The task of a rival service may wait for the end of this one.
+    !is_exclusive && !task.canary && pass.planning.loads.affinities.rules(pass.id).is_none()
+}

@@ -1,0 +1,70 @@
+//! Tests a node that returns before the successors of its tasks run.
+
+use crate::world::{GIB, World, host_port, reserve_memory};
+use swarm_types::{Mount, NodeState, ServiceSpec, TaskState};
+
+fn count_in_service(world: &World) -> usize {
+    world.state.tasks().filter(|task| task.is_in_service()).count()
+}
+
+/// No agent acts meanwhile.
+fn lose_and_regain_node(world: World) -> World {
+    let mut world = world.settled();
+    world.down("n1");
+    world.step();
+    assert_eq!(count_in_service(&world), 0);
+    world.node_state("n1", NodeState::Ready);
+    world.step();
+    world
+}
+
+#[test]
+fn each_task_serves_until_its_own_successor_runs() {
+    let mut world = lose_and_regain_node(World::with_nodes(1).service("web", 2));
+    assert_eq!(count_in_service(&world), 2);
+    world.report("web.2", TaskState::Running);
+    assert_eq!(world.step(), "release web.2 on n1\n");
+    world.report("web.1", TaskState::Rejected);
+    world.elect_leader_after(3600);
+    world.step();
+    assert_eq!(count_in_service(&world), 2, "neither time nor a failed successor ends the wait");
+    world.settle_for(10);
+    assert!(world.state.tasks().all(|task| task.deferred_stop().is_none()));
+    assert_eq!(count_in_service(&lose_and_regain_node(World::with_nodes(1).global("each"))), 1);
+}
+
+#[test]
+fn a_task_that_must_not_or_cannot_run_twice_stops_at_once() {
+    let edits: [fn(&mut ServiceSpec); 4] = [
+        super::stop_first,
+        |spec| spec.task_template.container_spec.get_or_insert_default().mounts.push(Mount { source: "data".into(), ..Mount::default() }),
+        |spec| host_port(80)(spec),
+        |spec| reserve_memory(6 * GIB)(spec),
+    ];
+    for edit in edits {
+        let mut world = lose_and_regain_node(World::with_nodes(1).service_with("web", 1, edit));
+        assert!(world.state.tasks().all(|task| task.deferred_stop().is_none()), "{}", world.tasks("web"));
+        world.settle();
+        assert_eq!(world.running("web"), 1);
+    }
+}
+
+#[test]
+fn the_operator_still_stops_such_a_task() {
+    let commands: [fn(&mut World); 4] =
+        [|world| world.drain("n1"), |world| world.scale("web", 0), |world| world.remove("web"), |world| world.image("web", "other")];
+    for command in commands {
+        let mut world = lose_and_regain_node(World::with_nodes(1).service("web", 1));
+        command(&mut world);
+        world.step();
+        assert_eq!(count_in_service(&world), 0);
+    }
+}
+
+#[test]
+fn a_task_that_a_reboot_has_ended_is_shut_down() {
+    let mut world = lose_and_regain_node(World::with_nodes(1).service("web", 1));
+    let old = world.state.tasks().find(|task| task.is_in_service()).unwrap().clone();
+    world.report_task(&old, TaskState::Failed);
+    assert_eq!(world.state.task(old.id).unwrap().status.state, TaskState::Shutdown);
+}

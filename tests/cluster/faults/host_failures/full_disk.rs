@@ -1,0 +1,67 @@
+//! Tests a host whose engine, agent and only manager share a disk without a free byte.
+
+use std::fs::File;
+
+use anyhow::{Context, Result, ensure};
+use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
+use swarm_tests::TIMEOUT;
+use swarm_tests::services::{create, expect_failure, swarm, swarm_stdout};
+
+use super::wait_for_cleanup;
+
+pub(crate) fn set_up() -> Result<Cluster> {
+    let cluster = Cluster::up(1)?;
+    let host = cluster.host(1);
+    cluster.agent(1).stop()?;
+    host.stop_dockerd()?;
+    let script = format!(
+        "set -e; cd {}; mkfs.ext4 -q -b 4096 disk.img 400M; mkdir disk; mount -o loop disk.img disk
+        for dir in {} {}; do cp -a $dir disk/; mount --bind disk/${{dir##*/}} $dir; done",
+        host.dir().display(),
+        host.docker_data().display(),
+        cluster.agent(1).state_dir().display()
+    );
+    host.sh(&script)?.ok()?;
+    host.start_dockerd()?;
+    cluster.agent(1).start_again()?;
+    cluster.form(1, 0)
+}
+
+pub(crate) fn task_keeps_writing(cluster: &Cluster) -> Result<()> {
+    let manager = cluster.agent(1).manager().context("no manager")?;
+    fill_disk(cluster, "while sleep 0.05; do cat /dev/zero >>/tmp/file; touch /dev/shm/full; done")?;
+    remove_task_and_create_another(cluster, "first")?;
+    ensure!(manager.alive(), "the manager has ended");
+    Ok(())
+}
+
+pub(crate) fn daemons_restart(cluster: &Cluster) -> Result<()> {
+    let agent = cluster.agent(1);
+    fill_disk(cluster, "for try in 1 2 3; do cat /dev/zero >>/tmp/file; sync /tmp/file; done; touch /dev/shm/full; sleep infinity")?;
+    agent.stop()?;
+    agent.manager().context("no manager")?.kill()?;
+    let mut without_log = agent.command()?.stdout(std::process::Stdio::null()).stderr(File::create("/dev/full")?).spawn()?;
+    cluster.wait_ready(1, 0)?;
+    remove_task_and_create_another(cluster, "second")?;
+    ensure!(without_log.try_wait()?.is_none(), "the agent has ended");
+    Ok(())
+}
+
+fn fill_disk(cluster: &Cluster, script: &str) -> Result<()> {
+    create(cluster, &format!("--name hog --publish 8080:8080 --stop-grace-period 0s {BUSYBOX} sh -c '{script}'"))?;
+    let pid = cluster.wait_running("hog", 1, TIMEOUT)?[0]["Status"]["ContainerStatus"]["PID"].clone();
+    cluster.until("a full disk", TIMEOUT, || cluster.host(1).sh(&format!("ls /proc/{pid}/root/dev/shm/full"))?.ok().map(drop))
+}
+
+fn remove_task_and_create_another(cluster: &Cluster, name: &str) -> Result<()> {
+    expect_failure(cluster, "network create --driver overlay refused", 1, "no space left")?;
+    cluster.until("the doctor", TIMEOUT, || {
+        let findings = swarm(cluster, "doctor")?.stdout;
+        ensure!(findings.contains("has 0B free; the largest task is hog.1.") && findings.contains("swarm service rm hog"), "{findings}");
+        Ok(())
+    })?;
+    swarm_stdout(cluster, "service rm hog")?;
+    wait_for_cleanup(cluster, 1, &["hog"])?;
+    cluster.until("free space", TIMEOUT, || create(cluster, &format!("--name {name} {SLEEP}")))?;
+    cluster.wait_running(name, 1, TIMEOUT).map(drop)
+}

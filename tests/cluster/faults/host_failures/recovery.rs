@@ -1,0 +1,117 @@
+//! Tests that the tasks of the worker keep serving, or get no requests, while its agent, its firewall or its engine recovers.
+
+use std::net::TcpListener;
+
+use anyhow::{Context, Result, ensure};
+use swarm_testkit::{Cluster, WEB_1};
+use swarm_tests::services::{create, inspect, remove, swarm, swarm_stdout, wait_for_container};
+use swarm_tests::{TIMEOUT, task_containers};
+
+use super::{expect_no_restarts, wait_for_node_state, while_frozen};
+
+const ON_WORKER: &str = "--constraint node.hostname==h2";
+
+pub(crate) fn set_up() -> Result<Cluster> {
+    let cluster = Cluster::formed(1, 1)?;
+    swarm_stdout(&cluster, "network create --driver overlay --attachable back")?;
+    Ok(cluster)
+}
+
+pub(crate) fn agent_restarts(cluster: &Cluster) -> Result<()> {
+    let agent = cluster.agent(2);
+    create(cluster, &format!("--name named --network back {ON_WORKER} {WEB_1}"))?;
+    let task = wait_for_container(cluster, "named")?.id()?;
+    agent.docker(&["run", "--detach", "--name", "later", WEB_1])?.ok()?;
+    agent.docker(&["network", "connect", "back", "later"])?.ok()?;
+    let fetch = |container: &str| cluster.host(2).docker(&["exec", container, "wget", "-qO-", "http://named:8080/"])?.ok().map(drop);
+    let fetch_in_both = || [&task, "later"].into_iter().try_for_each(fetch);
+    cluster.until("the name", TIMEOUT, fetch_in_both)?;
+    // A running manager would declare the node down on a busy machine.
+    while_frozen(cluster, 1, "swarm-manager", || {
+        agent.stop()?;
+        let fetched = fetch_in_both().context("without the agent");
+        agent.start_again()?;
+        fetched?;
+        cluster.until("the exit of the standby", TIMEOUT, || {
+            let fetched = fetch_in_both();
+            ensure!(fetched.is_err() || cluster.host(2).exec("pgrep", &["--full", "dns-standby"])?.code() == Some(1), "it runs");
+            Ok(fetched)
+        })??;
+        fetch_in_both()?;
+        // After a crash a query gets no refusal, so the resolver of the task keeps waiting.
+        agent.kill()?;
+        let waited = cluster.host(2).docker(&["exec", &task, "timeout", "1", "wget", "-qO-", "http://named:8080/"]);
+        agent.start_again()?;
+        ensure!(waited?.code() == Some(143), "the query has failed at once");
+        Ok(())
+    })?;
+    cluster.wait_ready(1, 1)?;
+    agent.docker(&["rm", "--force", "later"])?.ok()?;
+    remove(cluster, &["named"])
+}
+
+pub(crate) fn firewall_is_flushed(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(2);
+    create(cluster, &format!("--name attached --network back {ON_WORKER} {WEB_1}"))?;
+    create(cluster, &format!("--name plain {ON_WORKER} {WEB_1}"))?;
+    let tasks = [wait_for_container(cluster, "attached")?, wait_for_container(cluster, "plain")?];
+    let server = cluster.testbed().run_outside(|| Ok(TcpListener::bind((cluster.testbed().outside_address(), 0))?))?;
+    let connect = format!("nc -w 2 {} {} -e true", server.local_addr()?.ip(), server.local_addr()?.port());
+    let connect_all = || tasks.iter().try_for_each(|task| task.exec(cluster, &["sh", "-c", &connect]).map(drop));
+    let wait_for_doctor = |is_reported: bool| {
+        cluster.until("the doctor", TIMEOUT, || {
+            let findings = swarm(cluster, "doctor")?.stdout;
+            ensure!(findings.contains("lacks the rules of dockerd") == is_reported, "{findings}");
+            Ok(())
+        })
+    };
+    connect_all()?;
+    // The second command covers the legacy backend of iptables.
+    host.sh("nft flush ruleset && iptables -t nat -F")?.ok()?;
+    cluster.until("the way out", TIMEOUT, connect_all)?;
+    wait_for_doctor(true)?;
+    remove(cluster, &["attached", "plain"])?;
+    host.stop_dockerd()?;
+    host.start_dockerd()?;
+    wait_for_doctor(false)
+}
+
+pub(crate) fn node_returns(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(2);
+    // A task becomes healthy only when the test creates this file in it.
+    let health = "--health-cmd 'test -e /tmp/ready' --health-interval 1s --health-start-period 1h";
+    let mark_ready = || task_containers(host)?.keys().try_for_each(|id| host.docker(&["exec", id, "touch", "/tmp/ready"])?.ok().map(drop));
+    let run_one =
+        || cluster.until("one task", TIMEOUT, || mark_ready().and_then(|()| cluster.running_tasks("last")?.pop().context("none runs")));
+    create(cluster, &format!("--name last --publish 8081:8080 {health} {ON_WORKER} {WEB_1}"))?;
+    run_one()?;
+    let before = task_containers(host)?;
+    host.disconnect()?;
+    wait_for_node_state(cluster, 2, "down")?;
+    host.reconnect()?;
+    cluster.until("the successor", TIMEOUT, || cluster.containers("last")?.get(1).map(drop).context("it has not started"))?;
+    wait_for_mesh(cluster, 8081)?;
+    expect_no_restarts(cluster, &[2], &before)?;
+    run_one()?;
+    ensure!(!before.contains_key(&wait_for_container(cluster, "last")?.id()?), "the old task has stayed");
+    remove(cluster, &["last"])
+}
+
+pub(crate) fn exit_is_unreported(cluster: &Cluster) -> Result<()> {
+    create(cluster, &format!("--name pair --replicas 2 --publish 8082:8080 {ON_WORKER} {WEB_1}"))?;
+    let stopped = inspect(cluster, &cluster.wait_running("pair", 2, TIMEOUT)?[0])?;
+    wait_for_mesh(cluster, 8082)?;
+    // Both tasks are on this node, so its going down would not pass the check.
+    while_frozen(cluster, 2, "dockerd", || {
+        let pid = &stopped.task["Status"]["ContainerStatus"]["PID"];
+        cluster.host(2).sh(&format!("kill -KILL {pid}"))?.ok()?;
+        wait_for_mesh(cluster, 8082)
+    })?;
+    remove(cluster, &["pair"])
+}
+
+/// Waits until many requests in a row succeed through the manager's host.
+fn wait_for_mesh(cluster: &Cluster, port: u16) -> Result<()> {
+    let get = |_| cluster.testbed().http_get_from_outside((cluster.host(1).ip(), port), "/")?.ok().map(drop);
+    cluster.until("only good responses", TIMEOUT, || (0..20).try_for_each(get))
+}
