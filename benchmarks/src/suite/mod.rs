@@ -35,6 +35,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     services::autoscale::BENCHMARK,
     hosts::BENCHMARK,
     faults::outage::BENCHMARK,
+    faults::power_cut::BENCHMARK,
     faults::soak::BENCHMARK,
 ];
 
