@@ -49,7 +49,7 @@ require_group() {
 		require debootstrap systemd-nspawn:systemd-container dpkg-scanpackages:dpkg-dev ssh:openssh-client
 		;;
 	emulator)
-		require qemu-system-x86_64:qemu-system-x86
+		require qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs
 		;;
 	fuzz)
 		require g++

@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds chaos upgrades acme containerd wireguard packages"
+all_parts="test seeds chaos upgrades acme containerd wireguard packages guests"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -48,6 +48,12 @@ run_packages() {
 	sh scripts/setup.sh systemd || return
 	[ "${PACKAGES:-}" ] || SWARM_BIN_DIR=$packed_programs sh scripts/packages.sh || return
 	for script in systemd firewalls hosts; do as_root sh "tests/system/$script.sh" || return; done
+}
+
+run_guests() {
+	sh scripts/setup.sh systemd emulator && sh scripts/fetch.sh newest-docker || return
+	[ "$packed_programs" ] || build_optimized || return
+	sh tests/system/guests.sh "${packed_programs:-$optimized}"
 }
 
 # usage: run_checks VARIABLE=VALUE FILTER

@@ -35,12 +35,13 @@ create_roots() {
 	} >"$roots/hosts.log" 2>&1 || fail "could not install Debian, see $roots/hosts.log"
 }
 
+# usage: create_laptop SYSTEM. All hosts have the ssh key of that system.
 create_laptop() {
 	ip netns add laptop
 	ip -n laptop link add lan address 02:00:00:00:00:fe up type bridge
 	ip -n laptop address add 192.0.2.254/24 dev lan
 	ssh-keygen -q -t ed25519 -N '' -f "$work/key"
-	echo "* $(cat "$roots/hosts-bare/etc/ssh/ssh_host_ed25519_key.pub")" >"$work/known_hosts"
+	echo "* $(cat "$roots/$1/etc/ssh/ssh_host_ed25519_key.pub")" >"$work/known_hosts"
 	printf 'IdentityFile %s\nUserKnownHostsFile %s\n' "$work/key" "$work/known_hosts" >"$work/ssh_config"
 	printf '#!/bin/sh\nexec %s -F %s "$@"\n' "$(command -v ssh)" "$work/ssh_config" | install -D /dev/stdin "$work/bin/ssh"
 }
@@ -50,7 +51,7 @@ boot_hosts() {
 	mkdir -p "$roots"
 	# Another run may be creating the same systems.
 	{ flock 9 && create_roots; } 9<"$roots"
-	create_laptop
+	create_laptop hosts-bare
 	number=0
 	for system in "$@"; do
 		number=$((number + 1))

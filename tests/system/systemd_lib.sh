@@ -72,10 +72,10 @@ fail() {
 expect() {
 	what=$1
 	shift
-	deadline=$(($(date +%s) + 120))
+	deadline=$(($(date +%s) + ${expect_seconds:-120}))
 	until output=$("$@" 2>&1); do
 		[ "$(date +%s)" -lt "$deadline" ] || fail "$what: $output"
-		sleep 0.2
+		sleep "${poll_seconds:-0.2}"
 	done
 	echo "ok: $what"
 }
