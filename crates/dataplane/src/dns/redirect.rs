@@ -14,7 +14,7 @@ use super::upstream::{read_message, write_message};
 use crate::desired::Family;
 use crate::devices::netns::{Netns, is_pinned};
 use crate::error::Error;
-use crate::netfilter::nft;
+use crate::netfilter::{conntrack, nft};
 
 /// The address of the resolver that dockerd embeds in a container.
 pub const EMBEDDED_RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
@@ -46,12 +46,16 @@ pub(super) fn load_rules(resolver: IpAddr, udp_port: u16, tcp_port: u16) -> Resu
     let udp = rule("udp", udp_port);
     let tcp = rule("tcp", tcp_port);
     let chain = format!("chain queries {{\ntype nat hook output priority -105; policy accept;\n{udp}\n{tcp}\n}}");
-    nft::apply(&format!("table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n{chain}\n}}\n"))
+    nft::apply(&format!("table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n{chain}\n}}\n"))?;
+    // A resolver that keeps its socket would stay with the port of the previous agent.
+    conntrack::purge_redirected(LISTEN_ADDRESS).map(drop)
 }
 
 /// Removes the rules from a container, if it still runs. Blocks.
 pub fn remove_redirect(container: &Path) -> Result<(), Error> {
-    open_container(container)?.map_or(Ok(()), |namespace| namespace.enter(|| nft::delete(Family::V4, TABLE)))
+    open_container(container)?.map_or(Ok(()), |namespace| {
+        namespace.enter(|| nft::delete(Family::V4, TABLE).and_then(|()| conntrack::purge_redirected(LISTEN_ADDRESS).map(drop)))
+    })
 }
 
 /// Returns the response of the container's embedded resolver.

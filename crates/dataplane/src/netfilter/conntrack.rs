@@ -107,6 +107,11 @@ pub(crate) fn purge_untranslated(family: Family, has_backend: impl Fn(IpAddr, u1
     })
 }
 
+/// Deletes the UDP flows that DNAT leads to `backend`, and returns their number.
+pub(crate) fn purge_redirected(backend: IpAddr) -> Result<usize, Error> {
+    delete_matching(Family::of(backend), |flow| flow.udp_port.is_some() && flow.reply_source == backend)
+}
+
 /// Deletes the UDP flows that still reach Docker's routing mesh through a port that overrides it, and returns their number.
 pub(crate) fn purge_overridden(family: Family, mesh: &Mesh, ingress: &Network) -> Result<usize, Error> {
     let overriding = mesh.ports.iter().filter(|(_, published)| published.overrides_docker && !published.backends.is_empty());

@@ -10,6 +10,12 @@ use swarm_tests::{TIMEOUT, task_containers};
 use super::{expect_no_restarts, wait_for_node_state, while_frozen};
 
 const ON_WORKER: &str = "--constraint node.hostname==h2";
+const QUERY_FROM_ONE_PORT: &str = r"import socket
+client = socket.socket(type=socket.SOCK_DGRAM)
+client.bind(('', 5353))
+client.connect(('127.0.0.11', 53))
+client.send(b'id\1\0\0\1\0\0\0\0\0\0\5named\0\0\1\0\1')
+client.recv(512)";
 
 pub(crate) fn set_up() -> Result<Cluster> {
     let cluster = Cluster::formed(1, 1)?;
@@ -24,8 +30,13 @@ pub(crate) fn agent_restarts(cluster: &Cluster) -> Result<()> {
     agent.docker(&["run", "--detach", "--name", "later", WEB_1])?.ok()?;
     agent.docker(&["network", "connect", "back", "later"])?.ok()?;
     let fetch = |container: &str| cluster.host(2).docker(&["exec", container, "wget", "-qO-", "http://named:8080/"])?.ok().map(drop);
+    // Some resolvers send all queries from one port.
+    let pid = agent.docker(&["inspect", "--format", "{{.State.Pid}}", "later"])?.ok()?;
+    let query =
+        || cluster.host(2).exec("nsenter", &["--net", "--target", &pid, "/usr/bin/python3", "-c", QUERY_FROM_ONE_PORT])?.ok().map(drop);
     let fetch_in_both = || [&task, "later"].into_iter().try_for_each(fetch);
     cluster.until("the name", TIMEOUT, fetch_in_both)?;
+    query()?;
     // A running manager would declare the node down on a busy machine.
     while_frozen(cluster, 1, "swarm-manager", || {
         agent.stop()?;
@@ -38,6 +49,7 @@ pub(crate) fn agent_restarts(cluster: &Cluster) -> Result<()> {
             Ok(fetched)
         })??;
         fetch_in_both()?;
+        query()?;
         // After a crash a query gets no refusal, so the resolver of the task keeps waiting.
         agent.kill()?;
         let waited = cluster.host(2).docker(&["exec", &task, "timeout", "1", "wget", "-qO-", "http://named:8080/"]);
