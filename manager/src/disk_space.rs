@@ -28,6 +28,8 @@ use swarm_types::{Actor, TaskState, Version};
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 /// A small disk reserves its size divided by this number.
 const RESERVE_DIVISOR: u64 = 8;
+/// The replacements of tasks leave space for removals of this size in the log's reserve.
+const REMOVAL_BYTES_MIN: u64 = 3 << 20;
 /// The kernel sends no notification when space becomes free.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -132,9 +134,19 @@ impl DiskSpace {
         let total = disk.blocks() * unit;
         let snapshot = if write_class == WriteClass::Addition { self.snapshot_bytes.load(Ordering::Relaxed) } else { 0 };
         let reserve = RESERVE_BYTES_MAX.min(total / RESERVE_DIVISOR) / 4 * write_class.reserved_quarters() + snapshot;
-        let fits =
-            free >= reserve.saturating_add(bytes) || write_class == WriteClass::Removal && LogReserve::new(&self.dir).has_space_for(bytes);
-        if fits { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
+        if free >= reserve.saturating_add(bytes) { Ok(()) } else { Err(DiskFull { dir: self.dir.display().to_string(), free, reserve }) }
+    }
+
+    /// Like [`Self::check`], for entries of the log, which has a reserve of its own.
+    pub fn check_entries(&self, write_class: WriteClass, bytes: u64) -> Result<(), DiskFull> {
+        self.check(write_class, bytes).or_else(|error| {
+            let needed = match write_class {
+                WriteClass::Addition => return Err(error),
+                WriteClass::Maintenance => bytes + REMOVAL_BYTES_MIN,
+                WriteClass::Removal | WriteClass::Recovery => bytes,
+            };
+            if LogReserve::new(&self.dir).has_space_for(needed) { Ok(()) } else { Err(error) }
+        })
     }
 
     /// Keeps the reserve of the open log filled. Runs until dropped.

@@ -127,7 +127,7 @@ pub async fn append(
     require_member(&routes, &peer, &rpc.vote)?;
     let bytes = decode_entries(&rpc.entries).await?;
     log_position(&routes).check_append(&rpc)?;
-    match routes.node.disk_space.check(WriteClass::Removal, bytes as u64) {
+    match routes.node.disk_space.check_entries(WriteClass::Removal, bytes as u64) {
         Err(error) if !rpc.entries.is_empty() => Err(append_as_heartbeat(&routes.node, rpc, &error).await),
         _ => Ok(Msgpack(routes.node.raft.append_entries(rpc).await)),
     }

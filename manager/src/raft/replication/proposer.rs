@@ -181,7 +181,7 @@ async fn run(raft: Raft, disk_space: DiskSpace, pipeline: Arc<Pipeline>, peers: 
 fn reject_without_space(disk_space: &DiskSpace, batches: Vec<QueuedBatch>, bytes: u64) -> Vec<QueuedBatch> {
     let mut accepted = Vec::new();
     for waiting in batches {
-        match disk_space.check(WriteClass::of(&waiting.encoded.batch), bytes) {
+        match disk_space.check_entries(WriteClass::of(&waiting.encoded.batch), bytes) {
             Ok(()) => accepted.push(waiting),
             // The caller may have given up.
             Err(error) => drop(waiting.result_tx.send(Err(ProposeError::DiskFull(error.to_string())))),
