@@ -18,6 +18,8 @@ use swarm_types::{Availability, RestartCondition, TaskState, Timestamp};
 const PREDECESSOR_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// The time after the stop grace period in which the agent kills a task and reports its end.
 const KILL_MARGIN: Duration = Duration::from_secs(10);
+/// A starting dockerd gives this code to each container whose process is gone.
+const LOST_PROCESS_EXIT_CODE: i64 = 255;
 /// The length of a slot's failure history. It suffices to detect a node with too many failures.
 const FAILURE_HISTORY_MAX: usize = 10;
 
@@ -64,7 +66,8 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let node = pass.planning.node(task.node_id);
     let leaves_node = task.node_id.is_some()
         && node.is_none_or(|n| n.api.spec.availability == Availability::Drain || !pass.is_node_alive(Some(n.api.id)));
-    let delay = if caused_by_node || leaves_node || rolled_back { Duration::ZERO } else { template.restart.delay };
+    let delay =
+        if caused_by_node || leaves_node || rolled_back || has_lost_power(pass, task) { Duration::ZERO } else { template.restart.delay };
     let predecessor = predecessor.or_else(|| stopping_predecessor(pass, key));
     let same_template = task.spec == pass.service().spec_for(task).template;
     let (restarts, failures) = inherited_history(pass, task);
@@ -80,6 +83,13 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
         new.failures = failures.into();
         new.by_update = by_update;
     });
+}
+
+/// Whether the task probably ended together with the previous leader, which therefore never declared its node down. A program that exits
+/// with the same code skips its restart delay once per election.
+fn has_lost_power(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    task.status.container_status.as_ref().is_some_and(|container| container.exit_code == LOST_PROCESS_EXIT_CODE)
+        && task.running_since.is_some_and(|since| since < pass.planning.leader_since)
 }
 
 /// Returns the restart and failure history that the task's successor inherits.

@@ -14,7 +14,7 @@ use crate::orchestrator::{
 };
 use crate::{
     defaults::PROGRESS_DEADLINE,
-    predicates::{is_desired, is_unschedulable},
+    predicates::{is_desired, is_ready, is_unschedulable},
     service_status::replicas,
     slots::SlotKey,
 };
@@ -40,7 +40,10 @@ pub(crate) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
 /// Returns `None` if the task must stop now.
 fn plan_deferral(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> Option<DeferredStop> {
     let node = pass.planning.node(task.node_id)?.clone();
-    let may_stay = node.api.spec.availability != Availability::Drain && !pass.is_outdated(task) && pass.template_for(task).fits(&node);
+    let awaits_update = task.deferred_stop == Some(DeferredStop::Serving) && UpdateSettings::of(&pass.service()).start_first;
+    let may_stay = node.api.spec.availability != Availability::Drain
+        && (awaits_update || !pass.is_outdated(task))
+        && pass.template_for(task).fits(&node);
     let tasks = pass.tasks(key);
     if !may_stay || !may_run_twice(pass, task) || tasks.iter().any(|other| is_desired(other) && other.status.state == TaskState::Running) {
         return None;
@@ -48,7 +51,10 @@ fn plan_deferral(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> O
     if node.api.status.state == NodeState::Down {
         return Some(DeferredStop::NodeDown);
     }
-    let successor = tasks.iter().rfind(|other| is_desired(other))?;
+    let Some(successor) = tasks.iter().rfind(|other| is_desired(other)) else {
+        // A paused node gets no new task of a global service.
+        return (pass.is_global && !is_ready(&node)).then_some(DeferredStop::Serving);
+    };
     if is_unschedulable(successor) {
         // The deadline ends a wait for anything else that such tasks hold, for example the last addresses of a network.
         let deadline = node.state_since.after(PROGRESS_DEADLINE);
@@ -78,6 +84,8 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let is_exclusive = is_singleton && stops_first
         || has_single_writer_storage(state, &service)
         || service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec))
+        // The writes that the task would acknowledge never reach its successor.
+        || task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume)
         // A node-local network may have a single address.
         || task.attachments.iter().any(|attachment| attachment.addresses.is_empty());
     // The task of a rival service may wait for the end of this one.

@@ -1,7 +1,7 @@
 //! Tests a node that returns before the successors of its tasks run.
 
 use crate::world::{GIB, World, host_port, reserve_memory};
-use swarm_types::{Mount, NodeState, ServiceSpec, TaskState};
+use swarm_types::{Availability, ContainerStatus, Mount, NodeState, ServiceSpec, TaskState, TaskStatus};
 
 fn count_in_service(world: &World) -> usize {
     world.state.tasks().filter(|task| task.is_in_service()).count()
@@ -67,4 +67,38 @@ fn a_task_that_a_reboot_has_ended_is_shut_down() {
     let old = world.state.tasks().find(|task| task.is_in_service()).unwrap().clone();
     world.report_task(&old, TaskState::Failed);
     assert_eq!(world.state.task(old.id).unwrap().status.state, TaskState::Shutdown);
+}
+
+fn report_container(world: &mut World, state: TaskState, container: ContainerStatus) {
+    let status = TaskStatus { state, container_status: Some(container), ..TaskStatus::default() };
+    world.record_reports(world.node_id("n1"), &[(world.newest("web.1").id, status)]);
+}
+
+#[test]
+fn a_task_with_an_anonymous_volume_accepts_no_more_writes() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    report_container(&mut world, TaskState::Running, ContainerStatus { has_anonymous_volume: true, ..ContainerStatus::default() });
+    assert_eq!(count_in_service(&lose_and_regain_node(world)), 0);
+}
+
+#[test]
+fn a_pause_and_a_start_first_update_keep_the_task() {
+    let mut world = World::with_nodes(1).global("each").settled();
+    world.availability("n1", Availability::Pause);
+    assert_eq!(count_in_service(&lose_and_regain_node(world)), 1);
+    let mut world = lose_and_regain_node(World::with_nodes(1).service_with("web", 1, super::start_first));
+    world.image("web", "other");
+    world.step();
+    assert_eq!(count_in_service(&world), 1);
+}
+
+#[test]
+fn only_the_first_replacement_after_a_power_cut_has_no_delay() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    world.elect_leader_after(60);
+    for verb in ["create", "prepare"] {
+        report_container(&mut world, TaskState::Failed, ContainerStatus { exit_code: 255, ..ContainerStatus::default() });
+        assert_eq!(world.step(), format!("stop web.1 on n1\n{verb} web.1 on n1\n"));
+        world.settle();
+    }
 }
