@@ -42,6 +42,8 @@ run_first_steps() {
 	sed -n '/^## First steps/,/^## Documentation/{ /^```sh/,/^```/{ /^```/!p } }' README.md |
 		sed 's/^\(.*\) # after an edit.*/sed -i s,no,yes, compose.yml; \1 || [ $? -eq 2 ]/' >"$work/first_steps.sh"
 	laptop env --chdir "$work/project" sh -ex "$work/first_steps.sh" </dev/null || fail "a step of the README"
+	# The image of a deployer usually comes from a registry.
+	on 1 'swarm stack grant shop --image myimage'
 	expect "all services run" is_converged
 }
 
@@ -55,13 +57,25 @@ check_power_cut() {
 	expect "the services answer after a power cut" answers
 	echo "that took $(($(date +%s) - started)) s"
 	expect "all services run" is_converged
-	echo "new containers by slot: $(list_containers | comm -13 "$work/before" - | cut -d . -f 1,2 | uniq -c | xargs)"
+	# The update of the stack may have been under way.
+	repeated=$(list_containers | comm -13 "$work/before" - | grep -v shop_app | cut -d . -f 1,2 | uniq -d)
+	[ ! "$repeated" ] || fail "these slots have started twice: $repeated"
 }
 
 check_dead_manager() {
 	before=$(on 1 'pidof swarm-manager')
 	on 1 "kill -KILL $before"
 	expect "a killed manager returns" on 1 "pidof -o $before swarm-manager && swarm node ls"
+}
+
+# No other manager can take over in the remaining checks, and the guest has a whole core.
+keep_one_guest() {
+	on 1 'swarm service rm web shop_app; swarm service scale --detach shop=1'
+	for other in 3 2; do
+		expect "h$other is a worker" on 1 "swarm node demote h$other; swarm node ls --format '{{.Hostname}}{{.ManagerStatus}}' | grep -x h$other"
+		pkill -KILL --pidfile "$work/h$other/pid"
+	done
+	numbers=1
 }
 
 check_full_disk() {
@@ -129,6 +143,7 @@ prepare_first_steps
 run_first_steps
 check_power_cut
 check_dead_manager
+keep_one_guest
 check_full_disk
 check_memory
 check_firewall

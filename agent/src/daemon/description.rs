@@ -16,7 +16,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use swarm_types::{GenericResource, Labels, NodeDescription};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
 
 /// A busy engine has the rest of [`ENGINE_TIMEOUT`] to respond.
@@ -117,7 +117,7 @@ impl DescriptionLoop {
                 continue;
             }
             // The agent itself may have been stalled, so each ping gets its full time.
-            if let Ok(Ok(())) = timeout(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL, self.executor.ping_engine()).await {
+            if self.executor.ping_engine(ENGINE_TIMEOUT - REFRESH_INTERVAL - RETRY_INTERVAL).await.is_ok() {
                 last_response.send_replace(Instant::now());
             } else if is_silent() && responded_at.elapsed() >= ENGINE_TIMEOUT {
                 self.mark_engine_down();
@@ -187,7 +187,7 @@ mod tests {
     async fn seconds_until(current: &mut watch::Receiver<Option<NodeDescription>>, is_present: bool) -> u64 {
         let start = Instant::now();
         let changed = current.wait_for(|current| current.is_some() == is_present);
-        timeout(10 * ENGINE_TIMEOUT, changed).await.expect("in time").expect("the loop runs");
+        tokio::time::timeout(10 * ENGINE_TIMEOUT, changed).await.expect("in time").expect("the loop runs");
         start.elapsed().as_secs()
     }
 

@@ -194,7 +194,7 @@ fn observe_disk(dir: &Path) -> Finding {
 }
 
 fn check_free_space(dir: &Path, free_bytes: u64) -> Finding {
-    const ADVICE: &str = "Free some space, for example with `docker image prune`";
+    const ADVICE: &str = "Free some space, for example with `docker image prune`; `docker system df --verbose` also lists unused volumes";
     let message = format!("{} has {} free", dir.display(), human::bytes(free_bytes as f64));
     match free_bytes {
         ..DISK_BYTES_MIN => Finding::error("disk", message, ADVICE),

@@ -128,6 +128,11 @@ impl<H: Hooks> FakeEngine<H> {
         Some(self.state()).filter(|state| !state.is_down).ok_or_else(unreachable)
     }
 
+    async fn wait_until_responsive(&self) -> Result<(), ExecutorError> {
+        self.hangs.subscribe().wait_for(|hangs| !hangs).await.expect("the engine owns the sender");
+        self.connect().map(drop)
+    }
+
     fn list(&self, is_former: bool) -> Result<Vec<ListedContainer>, ExecutorError> {
         let summary = |(task, phase): (&TaskId, &Phase)| ListedContainer {
             id: ContainerId::new(task.as_str()),
@@ -154,17 +159,17 @@ impl<H: Hooks> FakeEngine<H> {
 impl<H: Hooks> Executor for FakeEngine<H> {
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription> {
         Box::pin(async move {
-            self.ping_engine().await?;
+            self.wait_until_responsive().await?;
             let latency = self.state().describe_latency;
             futures_util::future::OptionFuture::from(latency.map(tokio::time::sleep)).await;
             Ok(NodeDescription::default())
         })
     }
 
-    fn ping_engine(&self) -> ExecutorFuture<'_, ()> {
+    fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {
         Box::pin(async move {
-            self.hangs.subscribe().wait_for(|hangs| !hangs).await.expect("the engine owns the sender");
-            self.connect().map(drop)
+            let silent = |_| ExecutorError::Transient { what: "the engine hangs".into(), source: None };
+            tokio::time::timeout(time_limit, self.wait_until_responsive()).await.map_err(silent)?
         })
     }
 

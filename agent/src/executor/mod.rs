@@ -40,8 +40,8 @@ pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
     fn describe(&self) -> ExecutorFuture<'_, NodeDescription>;
 
-    /// Sends the request that even an overloaded engine answers.
-    fn ping_engine(&self) -> ExecutorFuture<'_, ()>;
+    /// Sends the request that even an overloaded engine answers. Fails after `time_limit` without progress.
+    fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()>;
 
     /// Returns a future that ends when the process of the container exits, also while the engine is down. `None` if the host cannot tell.
     fn watch_process(&self, _container: &str, _pid: i64) -> Option<BoxFuture<'static, ()>> {

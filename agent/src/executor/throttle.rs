@@ -22,6 +22,8 @@ const IDLE_RESPONSE_MAX: Duration = Duration::from_millis(200);
 const PAUSE_FACTOR: u32 = 10;
 /// A disk is busy if processes wait for it for a larger share of the time.
 const IO_PRESSURE_PERCENT_MAX: f64 = 20.0;
+/// The disk of a database host is always busy, so that explains only a wait of this length.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(20);
 const VERSION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Throttle {
@@ -51,10 +53,13 @@ impl Throttle {
     }
 
     async fn wait_until_blocking_idle_host(&self) {
+        let started_at = Instant::now();
         loop {
             sleep(SLOW_AFTER).await;
             let Some(load) = &self.load else { return };
-            if self.permits.available_permits() == 0 && load.is_idle().await {
+            let waits_for_disk =
+                started_at.elapsed() < DISK_WAIT_MAX && read_io_pressure().is_some_and(|percent| percent > IO_PRESSURE_PERCENT_MAX);
+            if self.permits.available_permits() == 0 && !waits_for_disk && load.is_idle().await {
                 return;
             }
         }
@@ -84,7 +89,7 @@ impl LoadProbe {
             *next_probe_at = Instant::now() + PAUSE_FACTOR * started_at.elapsed();
             response.is_ok() && started_at.elapsed() < IDLE_RESPONSE_MAX
         });
-        probe.await.unwrap_or(false) && read_io_pressure().is_none_or(|percent| percent < IO_PRESSURE_PERCENT_MAX)
+        probe.await.unwrap_or(false)
     }
 }
 

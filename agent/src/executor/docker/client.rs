@@ -100,9 +100,9 @@ impl EngineClient {
         Ok(engine)
     }
 
-    /// Needs no negotiation, and waits as long as the caller does.
-    pub(super) async fn ping(&self) -> Result<(), ExecutorError> {
-        ping_engine(&self.endpoint, ENGINE_REQUEST_TIMEOUT).await.map_err(|error| self.unreachable(error))
+    /// Needs no negotiation.
+    pub(super) async fn ping(&self, time_limit: Duration) -> Result<(), ExecutorError> {
+        ping_engine(&self.endpoint, time_limit).await.map_err(|error| self.unreachable(error))
     }
 
     /// For the first request of a caller that must not wait for an engine that hangs.

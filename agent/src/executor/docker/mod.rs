@@ -305,8 +305,8 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn ping_engine(&self) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.client.ping())
+    fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {
+        Box::pin(self.client.ping(time_limit))
     }
 
     fn watch_process(&self, container: &str, pid: i64) -> Option<BoxFuture<'static, ()>> {

@@ -24,7 +24,7 @@ enum Fault {
 
 impl StandaloneContainers for DockerExecutor {
     fn ping(&self) -> ExecutorFuture<'_, ()> {
-        Box::pin(self.client.unless_hanging(self.client.ping()))
+        Box::pin(self.client.ping(crate::backend::PING_TIMEOUT))
     }
 
     fn recover<'a>(&'a self, released: &'a BTreeSet<String>) -> ExecutorFuture<'a, ()> {

@@ -65,7 +65,8 @@ async fn impatient_callers_share_one_request_for_the_version() {
     });
     let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
     for _ in 0..10 {
-        let round_trip = async { (requests_rx.wait_for(|count| *count > 0).await.is_ok(), executor.ping_engine().await.is_ok()) };
+        let round_trip =
+            async { (requests_rx.wait_for(|count| *count > 0).await.is_ok(), executor.ping_engine(Duration::from_secs(60)).await.is_ok()) };
         tokio::select! {
             biased;
             _ = executor.describe() => unreachable!("the engine is silent"),

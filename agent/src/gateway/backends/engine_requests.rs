@@ -58,11 +58,12 @@ impl Engine {
             lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);
         }
         let engine = self.endpoint();
-        let response = backend::send(engine, lookup.body(Full::<Bytes>::default()).expect("the parts are valid")).await.ok()?;
+        let response = backend::send(engine, lookup.body(Full::<Bytes>::default()).expect("the parts are valid"));
+        let response = backend::unless_engine_hangs(engine, response).await.ok()?.ok()?;
         parse_success(&backend::collect(engine, response, RESPONSE_BYTES_MAX).await.ok()?)
     }
 
-    /// Fails a request of another node if the engine hangs. No time limit fits all requests, because a prune may take minutes.
+    /// Fails a request of another node, or one for the cluster, if the engine hangs. No time limit fits all requests, because a prune may take minutes.
     pub(crate) async fn unless_hanging<T>(&self, response: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let hangs = |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's Docker daemon does not respond");
         backend::unless_engine_hangs(self.endpoint(), response).await.map_err(hangs)?

@@ -43,7 +43,7 @@ impl ImagePinning {
         target: &Target,
         reference: &str,
     ) -> Result<Response<Body>, ApiError> {
-        let response = self.engine.forward(request, target).await?;
+        let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
         let may_pin = !response.status().is_success() && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
         let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else { return Ok(response) };
         Ok(self.pin_to_cluster(&name).await.map_or(response, |distribution| reply::json(StatusCode::OK, &distribution)))

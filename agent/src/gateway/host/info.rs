@@ -86,7 +86,7 @@ async fn read_engine_info(engine: Arc<Engine>, request: Request<Incoming>, targe
 
 type InfoResult = Result<Response<Bytes>, ApiError>;
 
-/// Lets a manager answer without its engine. The docker CLI requests `/info` for `node ls` and `stack deploy`.
+/// Lets a manager answer without its engine. The docker CLI requests `/info` for `node ls`.
 #[derive(Default)]
 pub(crate) struct InfoCache {
     last: watch::Sender<Bytes>,

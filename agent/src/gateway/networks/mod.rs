@@ -64,7 +64,7 @@ pub(crate) struct NetworkApi {
 
 impl NetworkApi {
     pub(crate) async fn list(&self, target: &Target, caller: &Caller) -> Result<Response<Body>, ApiError> {
-        let engine = self.engine.fetch(Method::GET, target, Bytes::new()).await?;
+        let engine = self.engine.unless_hanging(self.engine.fetch(Method::GET, target, Bytes::new())).await?;
         if !engine.status.is_success() {
             return Ok(relay(engine));
         }
@@ -95,7 +95,7 @@ impl NetworkApi {
         let is_local_only = scope.as_deref() == Some("local");
         let is_cluster_only = scope.as_deref() == Some("swarm");
         let is_delete = *request.method() == Method::DELETE;
-        let engine = self.engine.fetch(Method::GET, &lookup, Bytes::new()).await?;
+        let engine = self.engine.unless_hanging(self.engine.fetch(Method::GET, &lookup, Bytes::new())).await?;
         let native = parse_success::<Value>(&engine).filter(|network| !is_hidden_network(network));
         let local = native.as_ref().filter(|_| !is_cluster_only).and_then(NetworkRef::of);
         let view = self.network_view();
