@@ -65,12 +65,14 @@ async fn impatient_callers_share_one_request_for_the_version() {
     });
     let executor = DockerExecutor::connect(&address, "sw", dir.path()).expect("an address");
     for _ in 0..10 {
-        let round_trip =
-            async { (requests_rx.wait_for(|count| *count > 0).await.is_ok(), executor.ping_engine(Duration::from_secs(60)).await.is_ok()) };
+        let round_trip = async {
+            requests_rx.wait_for(|count| *count > 0).await.expect("the engine lives");
+            executor.ping_engine(Duration::from_secs(60)).await
+        };
         tokio::select! {
             biased;
             _ = executor.describe() => unreachable!("the engine is silent"),
-            results = round_trip => assert_eq!(results, (true, true)),
+            pinged = round_trip => pinged.expect("a ping needs no version"),
         }
     }
     assert_eq!(*requests_rx.borrow(), 1);
