@@ -2,13 +2,14 @@
 # Runs the first steps of the README on three emulated Debian 13 machines. Then they lose power, and one of them its firewall, its manager,
 # its disk space and its memory. usage: guests.sh DIRECTORY_OF_PROGRAMS
 #
-# `make test-long PART=guests` installs what this needs.
+# `make test-long PART=guests` installs what this needs. UNPROTECTED=yes shows the stall that swarm.slice prevents.
 set -eu
 cd "$(dirname "$0")/../.."
 [ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/guests.sh "$@"
 . tests/system/guests_lib.sh
 
 programs=$(realpath "$1"):$roots/../tools/newest-docker/client
+stall_seconds=90
 # After this time the other managers would declare the node down.
 stall_seconds_max=7
 
@@ -96,34 +97,31 @@ time_requests() {
 	done | sort -n | tail -n 1
 }
 
-# usage: exhaust_memory NAME. The task leaks its last memory slowly, which keeps the kernel from killing it for a long time.
-exhaust_memory() {
-	rm -f "$work/killed"
+# The task leaks its last memory slowly, which keeps the kernel from killing it for a long time.
+check_memory() {
+	[ ! "${UNPROTECTED:-}" ] || on 1 'systemctl set-property --runtime swarm.slice MemoryMin=0 MemoryLow=0'
 	# shellcheck disable=SC2016 # awk reads the field.
 	free_mb=$(on 1 'cat /proc/meminfo' | awk '/^MemAvailable/ { print int($2 / 1024) }')
 	leak="{ /busybox dd if=/dev/zero bs=1M count=$((free_mb - 50)); while /busybox dd if=/dev/zero bs=1M count=1; do /busybox usleep 200000; done; }"
 	on 1 'sysctl --quiet vm.overcommit_memory=1'
-	run_on_h1 "--name $1 --log-driver none shop /busybox sh -c '$leak | /busybox dd of=/dev/null bs=2000M iflag=fullblock'"
+	run_on_h1 "--name leak --log-driver none shop /busybox sh -c '$leak | /busybox dd of=/dev/null bs=2000M iflag=fullblock'"
 	kills=$(grep -c 'Out of memory: Killed' "$work/h1/console.log" || true)
-	# The proxy redirects this request itself, so no task is involved.
+	# No task is involved in these requests. The manager delays each one by a second, because it has no credential.
 	time_requests http://192.0.2.1/ >"$work/proxy" &
 	clients=$!
 	time_requests https://192.0.2.1:2376/_ping >"$work/manager" &
 	clients="$clients $!"
+	# The kernel alone may need many minutes. The watcher must not stall itself.
+	on 1 "systemd-run --quiet --slice swarm.slice /busybox sh -c 'until grep -q \"some avg10=[5-9][0-9]\" /proc/pressure/memory; do sleep 2; done
+		sleep $stall_seconds; ! grep -q \"some avg10=[5-9][0-9]\" /proc/pressure/memory || echo f >/proc/sysrq-trigger'"
 	expect "the kernel kills the task" awk "/Out of memory: Killed/ { count++ } END { exit count <= $kills }" "$work/h1/console.log"
 	touch "$work/killed"
 	# shellcheck disable=SC2086 # One argument for each process.
 	wait $clients
-	echo "$1: the slowest response of the proxy took $(cat "$work/proxy") s, and that of the manager $(cat "$work/manager") s"
-	expect "the service is removed" on 1 "swarm service rm $1"
-	expect "all services run" is_converged
-}
-
-check_memory() {
-	exhaust_memory protected
+	echo "the slowest response of the proxy took $(cat "$work/proxy") s, and that of the manager $(cat "$work/manager") s"
 	awk "\$1 > $stall_seconds_max { exit 1 }" "$work/proxy" "$work/manager" || fail "the task has frozen the proxy or the manager"
-	on 1 'systemctl set-property --runtime swarm.slice MemoryMin=0 MemoryLow=0'
-	exhaust_memory unprotected
+	expect "the service is removed" on 1 'swarm service rm leak'
+	expect "all services run" is_converged
 }
 
 check_firewall() {
