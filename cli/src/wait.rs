@@ -1,4 +1,4 @@
-//! Repeats an idempotent attempt until it succeeds, for the commands that change hosts. Each wait has a limit.
+//! Repeats an idempotent attempt until it succeeds. Each wait has a limit.
 
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
@@ -12,6 +12,10 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// A long wait prints its reason this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// Covers an election and a restart of the agent.
+pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(180);
+/// A part of Docker's text.
+const NO_LEADER: &str = "The swarm does not have a leader";
 
 struct Pace {
     /// A request on a connection to a rebooted host may never end.
@@ -35,6 +39,15 @@ pub(crate) async fn retry<T>(action: &str, attempt: impl AsyncFnMut() -> CliResu
 pub(crate) async fn wait_for<T>(subject: &str, limit: Duration, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
     let result = repeat(limit, Pace { attempt_timeout: REQUEST_TIMEOUT * 2, interval_max: Duration::from_secs(3) }, attempt).await;
     result.map_err(|error| error.context(&format!("timed out waiting for {subject}")))
+}
+
+/// For a read that follows work which the next leader continues. Any other error is final.
+pub(crate) async fn outlast_election<T>(mut read: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
+    let attempt = async || match read().await {
+        Err(error) if error.to_string().contains(NO_LEADER) => Err(error),
+        result => Ok(result),
+    };
+    repeat(OUTAGE_MAX, Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) }, attempt).await?
 }
 
 /// Returns the first success, or the first error after `limit`.

@@ -6,6 +6,7 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, terminal_size, warn};
 use crate::query::stack_path;
 use crate::service::progress::fetch_failure_report;
+use crate::wait::OUTAGE_MAX;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use swarm_types::deploy::{Deployment, Outcome, ServicePhase};
@@ -15,8 +16,6 @@ use tokio::signal::unix::{SignalKind, signal};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A request to a host that has lost its power gets no response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Covers an election and a restart of the agent.
-const OUTAGE_MAX: Duration = Duration::from_secs(180);
 /// The logs of more services would hide the verdict.
 const FAILURE_REPORTS_MAX: usize = 5;
 /// 128 + SIGINT. An interrupted wait must not look like a successful deployment.

@@ -3,7 +3,7 @@
 use crate::support::FakeDaemon;
 use crate::support::cluster::{id, node};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 const CHANGED_AT: &str = "2024-01-02T00:00:00Z";
 const SERVICE_VERSION: u32 = 10;
@@ -15,9 +15,10 @@ fn task(number: u32, state: &str, desired: &str) -> Value {
 }
 
 /// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The twentieth
-/// poll fails, so that no test hangs.
+/// poll fails, so that no test hangs. The first read of the tasks meets an election.
 fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
     let polls = AtomicU32::new(0);
+    let has_leader = AtomicBool::new(false);
     let mut node = node('x', "h1", Value::Null);
     node["Status"]["State"] = node_state.into();
     node["Spec"]["Availability"] = availability.into();
@@ -25,6 +26,9 @@ fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value
         "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 1}}, "UpdateConfig": {"Monitor": 3_600_000_000_000_u64}}});
     FakeDaemon::new(move |request| {
         let response = match request.route.as_str() {
+            "GET /tasks" if !has_leader.swap(true, Ordering::SeqCst) => {
+                return Some((500, json!({"message": "The swarm does not have a leader."}).to_string()));
+            }
             "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 20).map(&tasks)?.into(),
             "GET /nodes" => json!([node]),
             "GET /swarm/volume-uses" => json!([]),
