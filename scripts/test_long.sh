@@ -45,15 +45,17 @@ run_wireguard() {
 }
 
 run_packages() {
-	sh scripts/setup.sh systemd || return
-	[ "${PACKAGES:-}" ] || SWARM_BIN_DIR=$packed_programs sh scripts/packages.sh || return
+	sh scripts/setup.sh systemd && ensure_packages || return
 	for script in systemd firewalls hosts; do as_root sh "tests/system/$script.sh" || return; done
 }
 
+# On an emulated CPU, the managers of a test build are too slow to keep their leader.
 run_guests() {
-	sh scripts/setup.sh systemd emulator && sh scripts/fetch.sh newest-docker || return
-	[ "$packed_programs" ] || build_optimized || return
-	sh tests/system/guests.sh "${packed_programs:-$optimized}"
+	sh scripts/setup.sh systemd emulator && sh scripts/fetch.sh newest-docker && ensure_packages && sh tests/system/guests.sh
+}
+
+ensure_packages() {
+	[ "${PACKAGES:-}" ] || SWARM_BIN_DIR=$packed_programs sh scripts/packages.sh
 }
 
 # usage: run_checks VARIABLE=VALUE FILTER

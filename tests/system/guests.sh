@@ -1,14 +1,15 @@
 #!/bin/sh
-# Runs the first steps of the README on three emulated Debian 13 machines. Then they lose power, and one of them its firewall, its manager,
-# its disk space and its memory. usage: guests.sh DIRECTORY_OF_PROGRAMS
+# Runs the first steps of the README on three emulated Debian 13 machines. Then they lose power, and one of them its manager, its disk
+# space, its memory and its firewall.
 #
-# `make test-long PART=guests` installs what this needs. UNPROTECTED=yes shows the stall that swarm.slice prevents.
+# `make test-long PART=guests` builds what this needs. UNPROTECTED=yes shows the stall that swarm.slice prevents.
 set -eu
 cd "$(dirname "$0")/../.."
-[ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/guests.sh "$@"
+[ "${SWARM_ISOLATED:-}" ] || exec sh scripts/isolated.sh sh tests/system/guests.sh
 . tests/system/guests_lib.sh
 
-programs=$(realpath "$1"):$roots/../tools/newest-docker/client
+dpkg-deb --extract "$package_dir"/swarm_*.deb "$work/package"
+programs=$work/package/usr/bin:$roots/../tools/newest-docker/client
 stall_seconds=90
 # After this time the other managers would declare the node down.
 stall_seconds_max=7
