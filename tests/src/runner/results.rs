@@ -9,6 +9,9 @@ use crate::scenario::Outcome;
 
 /// The number of scenarios and tests in the summary's list of the slowest.
 const SLOWEST_COUNT: usize = 15;
+/// The summary repeats this much of each failure, because CI may show only the end of a run.
+const FAILURE_LINES: usize = 6;
+const FAILURE_LINE_CHARS: usize = 400;
 const UNPOISONED: &str = "no thread panics with the lock";
 
 #[derive(Default)]
@@ -39,19 +42,20 @@ impl Results {
         self.times.lock().expect(UNPOISONED).push((took, name));
     }
 
-    /// Lists the slowest parts, the reasons of skips, each failure with the `make` command that repeats it, and the totals.
+    /// Lists the slowest parts, the reasons of skips, the start of each failure with the command that repeats it, and the totals.
     pub(super) fn summarize(self, make_target: &str, allow_skips: bool) -> Summary {
         let mut passed = 0;
-        let mut failures = BTreeMap::<String, usize>::new();
+        let mut failures = BTreeMap::<String, Vec<String>>::new();
         let mut skips = BTreeMap::<String, usize>::new();
         for (name, outcome) in self.outcomes.into_inner().expect(UNPOISONED) {
             match outcome {
                 Outcome::Passed => passed += 1,
-                Outcome::Failed(_) => *failures.entry(name).or_default() += 1,
+                Outcome::Failed(text) => failures.entry(name).or_default().push(text),
                 Outcome::Skipped(reason) => *skips.entry(reason).or_default() += 1,
             }
         }
-        let [failed, skipped] = [&failures, &skips].map(|counts| counts.values().sum::<usize>());
+        let failed: usize = failures.values().map(Vec::len).sum();
+        let skipped: usize = skips.values().sum();
         if passed + failed + skipped == 0 {
             return Summary { text: "No test and no check has such a name.".into(), has_passed: false };
         }
@@ -61,8 +65,10 @@ impl Results {
         let mut lines = vec!["The slowest scenarios and tests:".to_owned()];
         lines.extend(times.iter().take(SLOWEST_COUNT).map(|(took, name)| format!("{:>6} s  {name}", took.as_secs())));
         lines.extend(skips.iter().map(|(reason, count)| format!("SKIPPED {count}x: {}", reason.trim())));
-        for (name, count) in &failures {
-            lines.push(format!("FAILED {count}x: {name}\n    make {make_target} ONLY='{}'", name.replace('\'', "'\\''")));
+        for (name, texts) in &failures {
+            lines.push(format!("FAILED {}x: {name}\n    make {make_target} ONLY='{}'", texts.len(), name.replace('\'', "'\\''")));
+            let start = texts[0].lines().filter(|line| !line.trim().is_empty()).take(FAILURE_LINES);
+            lines.extend(start.map(|line| format!("    | {line:.FAILURE_LINE_CHARS$}")));
         }
         let has_passed = failed == 0 && (skipped == 0 || allow_skips);
         if failed == 0 && !has_passed {
@@ -93,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_failure_or_an_empty_run_never_passes() {
-        assert!(!summarize(&[Outcome::Passed, Outcome::Failed(String::new())], true).has_passed);
+        let failed = summarize(&[Outcome::Passed, Outcome::Failed("\nthe cause".into())], true);
+        assert!(!failed.has_passed && failed.text.contains("| the cause\n"), "{}", failed.text);
         assert!(!summarize(&[], true).has_passed);
     }
 }
