@@ -26,7 +26,7 @@ pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) planner: Planner,
     pub(crate) now: Timestamp,
-    leader_since: Timestamp,
+    pub(crate) leader_since: Timestamp,
     pub(crate) ids: Ids,
     names: BTreeMap<NodeId, String>,
 }

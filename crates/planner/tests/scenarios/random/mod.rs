@@ -1,6 +1,8 @@
 //! Checks properties under random events: no node is overcommitted, incremental plans equal full plans, and a healed cluster converges.
 
+mod operator;
 mod sidecars;
+mod whole_stack;
 
 use crate::world::{GIB, World, constrain, host_port, label, restart};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -251,7 +253,9 @@ impl Chaos {
             assert!(given <= node.api.description.resources.memory_bytes, "{} gave {given} bytes", node.api.description.hostname);
         }
         let mut slots: BTreeMap<_, usize> = BTreeMap::new();
-        for task in self.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running) {
+        // A move of volumes holds the slot as it is, and adds its own successor.
+        let is_on_target = |task: &Task| self.world.state.volumes().active_moves().any(|moving| task.node_id == Some(moving.target));
+        for task in self.world.state.tasks().filter(|t| t.desired_state <= TaskState::Running && !is_on_target(t)) {
             let desired = slots.entry((task.service_id, task.primary(), task.slot, task.node_id.filter(|_| task.slot == 0))).or_default();
             *desired += 1;
             assert!(*desired <= 2, "a slot holds an old task and a new one at most");
