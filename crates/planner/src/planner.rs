@@ -7,7 +7,7 @@ use crate::{
     clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
     join_timeout::{is_unregistered, remove_overdue},
-    orchestrator::{orphans::evictions, reconcile_service, volume_move::advance_moves},
+    orchestrator::{causes::volume_move::advance_moves, orphans::evictions, reconcile_service},
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
     planning_pass::PlanningPass,
     predicates::is_drained,

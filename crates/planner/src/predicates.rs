@@ -1,7 +1,7 @@
 //! Classifies tasks, specs and nodes in the terms that the orchestrator, the allocator and the scheduler share.
 
 use std::sync::Arc;
-use swarm_state::{Node, Task};
+use swarm_state::{Node, Service, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeState, PortConfig, PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState,
     placement::TaskMoveState,
@@ -55,6 +55,11 @@ pub fn ended_by_itself(task: &Task) -> bool {
 pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
     let status = &task.status;
     status.state == TaskState::Orphaned || status.state == TaskState::Rejected && status.message == ENFORCER_MESSAGE
+}
+
+/// Whether the task belongs to the running update, and not to an earlier one with the same template.
+pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
+    task.by_update && task.spec == service.current.template && service.rollout.as_ref().is_some_and(|it| task.created_at >= it.started)
 }
 
 pub(crate) fn relocation_state(task: &Task) -> Option<TaskMoveState> {

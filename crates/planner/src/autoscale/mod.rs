@@ -8,6 +8,7 @@
 //! - A missing sample never causes a decision: it counts as idle for an increase, and as busy for a decrease.
 //! - A decrease leaves enough replicas for every load of its window, so the same load causes no increase.
 //! - The samples are not in the state. A new leader therefore waits a whole window before a decrease.
+//! - The autoscaler changes the count and not the version of the spec, so it fails no update, deployment or saved plan.
 
 mod autoscaler;
 mod count;

@@ -1,9 +1,10 @@
-//! Decides when an update becomes a canary, and when it is promoted or rolled back. `orchestrator/canary.rs` runs its tasks.
+//! Decides when an update becomes a canary, and when it is promoted or rolled back. `orchestrator/update/canary.rs` runs its tasks.
 //!
 //! Invariants:
 //! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
 //! - Only a promotion, or a spec without the label, gives the new spec to a replica.
 //! - A proxy that does not report prevents an automatic promotion.
+//! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
 
 mod checks;
 mod commands;

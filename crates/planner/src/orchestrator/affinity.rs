@@ -1,4 +1,4 @@
-//! Finds the tasks whose node breaks a rule about another service. `relocation.rs` moves a replica, and a global service stops its task.
+//! Finds the tasks whose node breaks a rule about another service. A replica then moves, and a global service stops its task.
 //!
 //! Invariant: the scheduler gives no successor a node that it must leave again, and only one of two rivals leaves. Moves therefore end.
 

@@ -3,23 +3,9 @@
 //! Every update of a job starts a new iteration, which removes the earlier tasks and runs the whole job again. A slot is finished when a
 //! task of the current iteration completes or the restart policy allows no further attempt.
 
-use super::{
-    global::{NodeEligibility, eligibility},
-    handover::start_ready_tasks,
-    orphans, reaper,
-    restart::{restart, should_restart, stopping_predecessor, waits_until},
-    service_pass::ServicePass,
-};
-use crate::{
-    dirty_set::DirtySlots,
-    plan::Progress,
-    predicates::{is_desired, is_live, may_run_tasks},
-    service_status::job_size,
-    slots::{Occupancy, SlotKey},
-};
+use super::{orphans, reaper, replacement::step, service_pass::ServicePass, slot::reconcile_slot};
+use crate::{dirty_set::DirtySlots, plan::Progress, predicates::is_live, service_status::job_size, slots::SlotKey};
 use std::collections::BTreeSet;
-use swarm_state::Task;
-use swarm_types::TaskState;
 
 pub(crate) fn reconcile_job(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progress {
     let keys = pass.dirty_keys(dirty);
@@ -33,44 +19,6 @@ pub(crate) fn reconcile_job(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) 
     let started = if pass.is_global { Progress::Complete } else { start_slots(pass) };
     let reaped = keys.into_iter().map(|key| reaper::reap(pass, key)).max();
     started.max(reaped.unwrap_or(Progress::Complete))
-}
-
-/// Removes the tasks of earlier iterations, and restarts tasks that failed or lost their node.
-fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
-    let eligibility = if pass.is_global { eligibility(pass, key) } else { NodeEligibility::Eligible };
-    if eligibility == NodeEligibility::Deleted {
-        return pass.remove_all(key);
-    }
-    for task in pass.tasks(key).iter() {
-        if !is_current_iteration(pass, task) {
-            pass.remove(key, task);
-        } else if !is_desired(task) {
-            pass.finish_stopping(key, task);
-        } else if task.status.state == TaskState::Complete {
-            // The task stays as the record of the completion.
-        } else if eligibility == NodeEligibility::Unavailable {
-            let frees_slot = should_restart(pass, task);
-            pass.stop(key, task.id, frees_slot);
-        } else if eligibility == NodeEligibility::Unsuitable {
-            pass.stop(key, task.id, true);
-        } else if task.status.state.is_terminal() {
-            match waits_until(pass, key, task) {
-                Some(at) => pass.recheck_at(at, key),
-                None => restart(pass, key, task),
-            }
-        } else if !pass.is_global && task.node_id.is_some() && !may_run_tasks(pass.planning.node(task.node_id).map(|n| &**n)) {
-            restart(pass, key, task);
-        }
-    }
-    if pass.is_global && eligibility == NodeEligibility::Eligible && Occupancy::of(&pass.tasks(key)) == Occupancy::Free {
-        let predecessor = stopping_predecessor(pass, key);
-        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
-    }
-    start_ready_tasks(pass, key);
-}
-
-fn is_current_iteration(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    task.job_iteration == pass.service().job.map(|job| job.job_iteration)
 }
 
 /// Starts as many slots as the concurrency allows, lowest numbers first.
@@ -92,8 +40,7 @@ fn start_slots(pass: &mut ServicePass<'_, '_>) -> Progress {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
-        let predecessor = stopping_predecessor(pass, key);
-        pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
+        step::fill(pass, key);
         missing -= 1;
     }
     Progress::Complete

@@ -1,33 +1,29 @@
 //! Decides which tasks a service has: creates, restarts, updates, stops and deletes them.
 //!
-//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, advances the update and trims the task
-//! history, in this order. The orchestrator chooses no nodes and no addresses.
+//! For each dirty service, [`reconcile_service`] ends lost tasks, reconciles the slots, scales, begins replacements, judges the update
+//! and trims the task history, in this order. The orchestrator chooses no nodes and no addresses.
 
 pub(crate) mod affinity;
-mod canary;
-mod dependencies;
-pub(crate) mod drain;
-mod global;
-mod handover;
+pub(crate) mod causes;
+mod eligibility;
 mod job;
 pub(crate) mod orphans;
 mod reaper;
 mod reload;
-mod relocation;
-mod replicated;
-mod restart;
+pub(crate) mod replacement;
+mod scaling;
 mod scheduled_job;
 mod service_pass;
+mod slot;
 mod steady_state;
-mod update_settings;
-mod updater;
-pub(crate) mod volume_move;
+mod update;
 
 use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, slots::SlotKey};
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
 use swarm_types::volumes::local_volume_sources;
+use update::canary;
 
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
 pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
@@ -44,11 +40,11 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
         return job::reconcile_job(&mut pass, dirty);
     }
     let mut keys = pass.dirty_keys(dirty);
-    keys.extend(drain::slots_to_move(&pass));
-    keys.extend(relocation::open_slots(&pass));
+    keys.extend(causes::drain::drained_slots(&pass));
+    keys.extend(pass.view.into_iter().flat_map(|view| view.relocations()));
     keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));
     keys.extend(pass.view.into_iter().flat_map(|view| view.canaries()));
-    keys.retain(|key| !pass.planning.moving_slots.contains(&(id, *key)));
+    keys.retain(|key| !pass.is_held_by_volume_move(*key));
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
     canary::stop_surplus(&mut pass);
@@ -57,16 +53,13 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
             return Progress::Partial;
         }
         reload::reload_slot(&mut pass, *key);
-        if pass.is_global {
-            global::reconcile_slot(&mut pass, *key)
-        } else {
-            replicated::reconcile_slot(&mut pass, *key)
-        }
-        restart::deferred_stop::advance_slot(&mut pass, *key);
+        slot::reconcile_slot(&mut pass, *key);
+        replacement::deferred_stop::advance_slot(&mut pass, *key);
     }
-    let scaled = if pass.is_global { Progress::Complete } else { replicated::scale(&mut pass, &keys) };
-    let updated = updater::advance_update(&mut pass, &keys);
-    let relocated = if scaled.max(updated) == Progress::Complete { relocation::start_relocations(&mut pass) } else { Progress::Complete };
+    let scaled = if pass.is_global { Progress::Complete } else { scaling::scale(&mut pass, &keys) };
+    let updated = update::progress::advance_update(&mut pass, &keys);
+    let begun = causes::begin_replacements(&mut pass);
+    update::progress::judge_update(&mut pass);
     if pass.service().canary.is_none() {
         // The update may have ended in this pass.
         canary::stop_surplus(&mut pass);
@@ -75,7 +68,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
         keys.extend(pass.planning.edited_slots(id));
     }
     let reaped = keys.into_iter().map(|key| reaper::reap(&mut pass, key)).max();
-    scaled.max(updated).max(relocated).max(reaped.unwrap_or(Progress::Complete))
+    scaled.max(updated).max(begun).max(reaped.unwrap_or(Progress::Complete))
 }
 
 /// Runs before the pass stops a task, so that its successor finds the record.
@@ -101,7 +94,7 @@ fn detect_failures(pass: &mut ServicePass<'_, '_>, keys: BTreeSet<SlotKey>) -> O
             return None;
         }
         orphans::end_lost_tasks(pass, *key);
-        updater::monitor_slot(pass, *key);
+        update::verdict::monitor_slot(pass, *key);
         canary::monitor_slot(pass, *key);
         if pass.service().current.template != template {
             // A rollback has started. The previous spec may need other nodes, so all slots are checked again. This recurses only once,

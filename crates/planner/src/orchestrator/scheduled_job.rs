@@ -4,10 +4,13 @@
 //! passed admission and keeps its secrets and networks. A task stays as long as its run is in the history.
 
 use super::{
-    global::{NodeEligibility, eligibility},
-    handover::start_ready_tasks,
+    eligibility::{NodeEligibility, eligibility},
     orphans,
-    restart::{inherited_history, stopping_predecessor, waits_until},
+    replacement::{
+        handover,
+        predecessor::{stopping_predecessor, waits_until},
+        restart::inherited_history,
+    },
     service_pass::ServicePass,
 };
 use crate::{
@@ -203,7 +206,7 @@ fn start_tasks(pass: &mut ServicePass<'_, '_>, schedule: &ScheduleState) {
         let held_until = pass.tasks(key).iter().filter(|task| is_live(task)).filter_map(|task| Some(task.predecessor()?.until)).max();
         match held_until.filter(|until| stopping.is_some() && pass.planning.now < *until) {
             Some(until) => pass.recheck_at(until, key),
-            None => start_ready_tasks(pass, key),
+            None => handover::advance_slot(pass, key),
         }
     }
 }

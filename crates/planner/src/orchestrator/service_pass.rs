@@ -2,7 +2,7 @@
 
 use super::{
     affinity::{OccupiedNodes, awaits_displaced_task},
-    update_settings::is_rolling_back,
+    replacement::settings::is_rolling_back,
 };
 use crate::{
     defaults::TASK_HISTORY_LIMIT,
@@ -42,8 +42,6 @@ pub(crate) struct ServicePass<'w, 'a> {
     pub(crate) history_limit: i64,
     /// Caches how older templates differ from the desired ones.
     spec_diffs: RefCell<BTreeMap<(SpecId, SpecId), SpecDiff>>,
-    /// The number of slots with an unfinished move or replacement. Computed on first use.
-    pub(crate) moving: Option<usize>,
     /// The number of slots that are deliberately down. Computed on first use.
     pub(crate) down: Option<usize>,
     pub(super) occupied_nodes: OnceCell<OccupiedNodes>,
@@ -70,7 +68,6 @@ impl<'w, 'a> ServicePass<'w, 'a> {
             template,
             history_limit,
             spec_diffs: RefCell::default(),
-            moving: None,
             down: None,
             occupied_nodes: OnceCell::new(),
         }
@@ -124,6 +121,11 @@ impl<'w, 'a> ServicePass<'w, 'a> {
     pub(crate) fn primary(&self, key: SlotKey) -> Option<Arc<Task>> {
         let SlotKey::Primary(id) = key else { return None };
         primary_task(self.planning, self.service.as_ref()?, id)
+    }
+
+    /// Whether only a move of volumes may start or replace the tasks of the slot.
+    pub(crate) fn is_held_by_volume_move(&self, key: SlotKey) -> bool {
+        self.planning.moving_slots.contains(&(self.id, key))
     }
 
     pub(crate) fn is_canary(&self, key: SlotKey) -> bool {

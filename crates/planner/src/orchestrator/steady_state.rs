@@ -1,6 +1,6 @@
 //! Recognizes slots that need no reconciliation, so that a pass can skip them. Nearly all slots are in this state.
 
-use super::{affinity::admits_global_task, global, orphans, reaper, replicated, service_pass::ServicePass};
+use super::{affinity::admits_global_task, orphans, reaper, service_pass::ServicePass, slot::reconcile_slot};
 use crate::{
     predicates::{has_open_relocation, is_desired, is_on_node, is_ready},
     slots::SlotKey,
@@ -22,11 +22,7 @@ pub(crate) fn is_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> bool {
 /// Debug builds reconcile a steady slot anyway and assert that nothing changes.
 fn assert_steady(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     orphans::end_lost_tasks(pass, key);
-    if pass.is_global {
-        global::reconcile_slot(pass, key)
-    } else {
-        replicated::reconcile_slot(pass, key)
-    }
+    reconcile_slot(pass, key);
     reaper::reap(pass, key);
     assert!(!pass.planning.is_edited(pass.id, key) && pass.is_taken(key), "{key:?} was not steady");
 }

@@ -1,6 +1,9 @@
 //! Decides about the versions of secrets and configs: which exist, and which each service gets.
 //!
 //! A template names its versions, so a task keeps them, and a new version is an ordinary update of its service.
+//!
+//! Invariants:
+//! - A service follows only a version above the highest that it has had, so a rollback lasts.
 
 mod choice;
 mod following;

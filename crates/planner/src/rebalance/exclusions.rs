@@ -2,7 +2,7 @@
 
 use crate::{
     accounting::affinities::Affinities,
-    orchestrator::drain::has_single_writer_storage,
+    orchestrator::replacement::settings::has_single_writer_storage,
     predicates::{has_anonymous_volume, has_open_relocation, is_live, is_on_node},
 };
 use swarm_state::{Service, State};

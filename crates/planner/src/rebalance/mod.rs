@@ -1,7 +1,10 @@
 //! Plans, starts, cancels and describes a rebalance.
 //!
-//! One write stores each planned move in its task, and `orchestrator/relocation.rs` then performs the moves. A rebalance therefore needs
+//! One write stores each planned move in its task, and the orchestrator then performs the moves. A rebalance therefore needs
 //! neither its client nor its leader, and changes no service.
+//!
+//! Invariants:
+//! - Each move of a rebalance has a chosen target and strictly improves the spread, so a second rebalance moves nothing.
 
 mod exclusions;
 mod search;

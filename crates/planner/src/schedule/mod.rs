@@ -4,6 +4,8 @@
 //! - One batch moves the cursor over an occurrence, records its run and creates its first tasks. No leader can therefore repeat it.
 //! - An occurrence that starts no run is recorded with its reason, unless the job is suspended.
 //! - A change of the spec starts no run and ends none.
+//! - One batch handles an occurrence of a schedule and records its run or its skip, so no leader repeats it.
+//! - Runs and the suspension of a job are stored beside its spec, so no update starts a run or resumes the job.
 
 mod calendar;
 mod checks;

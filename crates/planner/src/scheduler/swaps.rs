@@ -49,7 +49,7 @@ pub(crate) fn find_swaps(
             }
         }
     }
-    // `start_ready_tasks` handles a node with a single replacement.
+    // The orchestrator handles a node with a single replacement.
     let several = nodes.into_iter().filter(|(_, replacements)| replacements.len() > 1);
     several.flat_map(|(node, replacements)| fit_together(state, node, replacements, templates)).collect()
 }

@@ -1,7 +1,7 @@
 //! Keeps tasks with the data in their local volumes.
 //!
 //! `records` notes on which node each slot has its volumes, and `binding` derives where its next task may run. `commands` holds the
-//! operator's changes. `volume_moves` starts and ends a move, and `orchestrator/volume_move.rs` replaces its tasks.
+//! operator's changes. `volume_moves` starts and ends a move, and `orchestrator/causes/volume_move.rs` replaces its tasks.
 //!
 //! Invariants:
 //! - A task and the record of its volumes are placed in one batch.

@@ -360,3 +360,19 @@ fn a_node_that_shrinks_evicts_its_newest_tasks() {
     world.edit_node("n1", |n| n.api.description.resources.memory_bytes = 7 * GIB);
     assert_eq!(world.step(), "reject api.1 on n1: assigned node no longer meets constraints\nprepare api.1 on n2\n");
 }
+
+#[test]
+fn a_drain_does_not_wait_for_the_delay_of_an_update() {
+    let policy = UpdateConfig { parallelism: 1, delay: 3600 * 1_000_000_000, ..UpdateConfig::default() };
+    let mut world = World::with_nodes(3).service_with("web", 6, |spec| spec.update_config = Some(policy)).settled();
+    world.image("web", "image:2");
+    world.settle();
+    world.drain("n3");
+    for _ in 0..10 {
+        world.step();
+        assert!(world.running("web") >= 5, "{}", world.tasks("web"));
+        world.run_agents();
+    }
+    assert_eq!((world.spread("web")[2], world.running("web")), (0, 6));
+    assert_eq!(world.state.tasks().filter(|task| task.by_update).count(), 3, "the update judges them, and the other slots wait");
+}

@@ -109,6 +109,8 @@ proptest! {
                 2 => reserve_memory(GIB)(spec),
                 3 => spec.task_template.placement.get_or_insert_default().max_replicas = 2,
                 4 => never_with("s0")(spec),
+                // With this policy a single replica would stop first.
+                _ if replicas == 1 => {}
                 _ => policy(2, 1)(spec),
             });
         }

@@ -170,3 +170,15 @@ fn any_number_of_preferences_is_placed_and_rebalanced() {
     world.settle_for(30);
     assert_eq!(world.spread("web"), [3, 3]);
 }
+
+#[test]
+fn a_stop_first_singleton_never_runs_twice() {
+    let mut world = grown(World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)), 2);
+    let name = start_rebalance(&mut world).moves.remove(0).service;
+    for plan in ["supersede X.1\nprepare X.1 on n2\n", "stop X.1 on n1\nwait X.1: \n"] {
+        assert_eq!(world.step(), plan.replace('X', &name));
+        world.run_agents();
+    }
+    world.settle();
+    assert_eq!((states(&world), world.spread(&name), world.running(&name)), (vec!["moved"], vec![0, 1], 1));
+}

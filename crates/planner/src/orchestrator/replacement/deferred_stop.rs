@@ -5,17 +5,15 @@
 //!
 //! Invariant: the stop of a task that must not run twice is never deferred.
 
-use crate::orchestrator::{
-    drain::has_single_writer_storage,
+use super::{
     handover::{fits_anywhere, fits_in_place_of},
     restart::should_restart,
-    service_pass::ServicePass,
-    update_settings::UpdateSettings,
+    settings::{UpdateSettings, has_single_writer_storage, is_stop_first_singleton},
 };
 use crate::{
     defaults::PROGRESS_DEADLINE,
+    orchestrator::service_pass::ServicePass,
     predicates::{is_desired, is_ready, is_unschedulable},
-    service_status::replicas,
     slots::SlotKey,
 };
 use swarm_state::{DeferredStop, Task};
@@ -71,17 +69,13 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let state = pass.planning.state;
     let service = pass.service();
     let spec = &service.current.spec;
-    // A template such as `{{.Task.Slot}}` gives each replica an identity of its own.
-    let mut identities = spec.task_template.container_spec.iter().flat_map(|container| container.env.iter().chain([&container.hostname]));
-    let is_singleton = pass.is_global || replicas(&service) == 1 || identities.any(|text| text.contains("{{"));
-    let stops_first = spec.update_config.is_some() && !UpdateSettings::of(&service).start_first;
     let uses_host = |spec: &ServiceSpec| {
         has_local_data(&spec.task_template)
             || spec.labels.contains_key(HostOption::Device.label())
             || spec.task_template.networks.iter().any(|network| network.target == "host")
     };
     let sidecars = state.sidecars_of(spec).map(|sidecar| &sidecar.current);
-    let is_exclusive = is_singleton && stops_first
+    let is_exclusive = is_stop_first_singleton(&service)
         || has_single_writer_storage(state, &service)
         || service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec))
         // The writes that the task would acknowledge never reach its successor.

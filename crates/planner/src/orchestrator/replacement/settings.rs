@@ -1,9 +1,14 @@
-//! Resolves a service's update or rollback configuration into the limits and timeouts that updates and drains follow.
+//! Resolves a service's update or rollback configuration into the limits and timeouts that all replacements follow.
 
-use crate::defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration};
+use crate::{
+    defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
+    planning_pass::PlanningPass,
+    predicates::is_live,
+    service_status::replicas,
+};
 use std::time::Duration;
-use swarm_state::Service;
-use swarm_types::{FailureAction, HealthConfig, UpdateOrder, UpdateState};
+use swarm_state::{Service, State, Task};
+use swarm_types::{FailureAction, HealthConfig, Mount, MountType, TaskState, Timestamp, UpdateOrder, UpdateState};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -49,6 +54,48 @@ impl UpdateSettings {
             progress_timeout: PROGRESS_DEADLINE.max(grace.saturating_mul(2)).saturating_add(health).saturating_add(grace),
         }
     }
+
+    /// Returns the settings for a task that only changes its node. Without an update policy all successors start at once, unless a slot
+    /// is the only writer of its storage.
+    pub(crate) fn for_move(state: &State, service: &Service) -> Self {
+        let settings = Self::of(service);
+        if service.current.spec.update_config.is_some() || has_single_writer_storage(state, service) {
+            return settings;
+        }
+        Self { parallelism: usize::MAX, start_first: true, ..settings }
+    }
+
+    /// Returns the time by which the task must run. It counts from the start of this leadership at the earliest.
+    pub(crate) fn progress_deadline(self, task: &Task, planning: &PlanningPass<'_>) -> Timestamp {
+        task.created_at.max(planning.leader_since).after(self.progress_timeout)
+    }
+
+    pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {
+        is_live(task) && task.status.state < TaskState::Running && planning.now >= self.progress_deadline(task, planning)
+    }
+}
+
+/// Whether the update policy says `stop-first`, and each task has an identity of its own: it is the only replica, the task of a node,
+/// or has a template such as `{{.Task.Slot}}` in its environment. Such a task never runs beside its successor.
+pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
+    let spec = &service.current.spec;
+    let mut identities = spec.task_template.container_spec.iter().flat_map(|container| container.env.iter().chain([&container.hostname]));
+    let is_singleton = spec.mode.replicated.is_none() || replicas(service) == 1 || identities.any(|text| text.contains("{{"));
+    is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
+}
+
+/// Whether a slot has a writable mount that it shares with no other slot. The mount may be a network file system, on which two tasks of a
+/// database would corrupt the data.
+pub(crate) fn has_single_writer_storage(state: &State, service: &Service) -> bool {
+    let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
+    let specs = service.active_specs().chain(state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current));
+    let mounts = specs.flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);
+    mounts.filter(is_storage).any(|mount| {
+        let driver = mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
+        let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&mount.source]);
+        // A template such as `{{.Task.Slot}}` gives each slot its own location.
+        locations.any(|location| location.contains("{{") || replicas(service) == 1 && !location.is_empty())
+    })
 }
 
 /// Returns the longest time that the spec's health check needs to declare a container unhealthy. The planner does not know the health check

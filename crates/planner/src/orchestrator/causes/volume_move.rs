@@ -3,9 +3,9 @@
 //! Invariant: from the preparation to the end of a move, no other part of the orchestrator starts or replaces a task of its slots.
 //! Invariant: only a pass declares that all tasks have ended, because only a pass assigns tasks.
 
-use super::{restart::stopping_predecessor, service_pass::ServicePass};
 use crate::{
     defaults::PROGRESS_DEADLINE,
+    orchestrator::{replacement::step, service_pass::ServicePass},
     planning_pass::PlanningPass,
     predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
     sidecars::sidecar_tasks,
@@ -179,8 +179,7 @@ impl<'a> MovePass<'_, 'a> {
             let mut pass = self.service_pass(*service);
             pass.remove(key, successor);
             if !pass.tasks(key).iter().any(|task| is_desired(task)) {
-                let predecessor = stopping_predecessor(&pass, key);
-                pass.create(key, |task| task.predecessor = predecessor.map(Box::new));
+                step::fill(&mut pass, key);
             }
         }
         MovePhase::Failed

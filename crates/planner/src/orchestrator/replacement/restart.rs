@@ -1,23 +1,17 @@
 //! Decides whether a task that ended or lost its node is restarted, and how long its replacement waits.
 
-pub(super) mod deferred_stop;
-
-use super::service_pass::ServicePass;
+use super::predecessor::{running_predecessor, stopping_predecessor};
 use crate::{
     defaults::FAILURE_WINDOW,
-    predicates::{ended_by_itself, is_desired, is_draining, is_live, is_on_node, task_to_replace},
-    sidecars::sidecar_tasks,
+    orchestrator::service_pass::ServicePass,
+    predicates::{ended_by_itself, is_draining, is_live, task_to_replace},
     slots::SlotKey,
     template::RestartRules,
 };
 use std::time::Duration;
-use swarm_state::{NodeFailure, Predecessor, Task};
+use swarm_state::{NodeFailure, Task};
 use swarm_types::{Availability, RestartCondition, TaskState, Timestamp};
 
-/// The minimum timeout for a predecessor to stop.
-const PREDECESSOR_TIMEOUT_MIN: Duration = Duration::from_secs(60);
-/// The time after the stop grace period in which the agent kills a task and reports its end.
-const KILL_MARGIN: Duration = Duration::from_secs(10);
 /// A starting dockerd gives this code to each container whose process is gone.
 const LOST_PROCESS_EXIT_CODE: i64 = 255;
 /// The length of a slot's failure history. It suffices to detect a node with too many failures.
@@ -25,7 +19,7 @@ const FAILURE_HISTORY_MAX: usize = 10;
 
 /// Whether the restart policy allows a replacement. The loss of a node uses no attempt, but the condition `none` forbids a restart even
 /// then.
-pub(crate) fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
+fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
     let by_itself = ended_by_itself(task);
     match rules.condition {
         RestartCondition::None => return false,
@@ -54,7 +48,7 @@ pub(crate) fn restart(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task)
     let allowed = should_restart(pass, task);
     let tasks = pass.tasks(key);
     let has_successor = tasks.iter().any(|t| t.id != task.id && is_live(t) && !is_draining(t) && !pass.is_outdated(t));
-    let predecessor = task_to_replace(&tasks, task).map(|old| Predecessor { task: old.id, until: Timestamp::default() });
+    let predecessor = task_to_replace(&tasks, task).map(|old| running_predecessor(old));
     let rolled_back = pass.is_rolled_back(task);
     pass.stop(key, task.id, allowed || has_successor);
     if !allowed || has_successor {
@@ -113,41 +107,4 @@ pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec
 fn keep_newest<T>(list: &mut Vec<T>, count: usize) {
     let surplus = list.len().saturating_sub(count);
     list.drain(..surplus);
-}
-
-/// Returns the task that a new task must wait for: the newest of the slot that is stopping on a live node.
-///
-/// Docker starts the new task after at most a minute, even during the old task's stop grace period. The planner waits for the whole period,
-/// so that a short timeout never gives a volume two writers.
-pub(crate) fn stopping_predecessor(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Predecessor> {
-    let tasks = pass.tasks(key);
-    let stopping = tasks.iter().rfind(|t| is_stopping(pass, t))?;
-    Some(Predecessor { task: stopping.id, until: pass.planning.now.after(stop_timeout(pass, stopping)) })
-}
-
-/// Returns how long a successor waits for the task to stop.
-fn stop_timeout(pass: &ServicePass<'_, '_>, task: &Task) -> Duration {
-    let grace_of = |task: &Task| pass.planning.template(task.spec).map_or(Duration::ZERO, |t| t.stop_grace);
-    // The sidecars stop after the task.
-    let grace = grace_of(task).saturating_add(sidecar_tasks(pass.planning, task).iter().map(|t| grace_of(t)).max().unwrap_or_default());
-    // The open requests of a routed task get one more period, before the stop signal.
-    let periods = if pass.planning.state.proxy().is_some() { 2 } else { 1 };
-    PREDECESSOR_TIMEOUT_MIN.max(grace.saturating_mul(periods).saturating_add(KILL_MARGIN))
-}
-
-/// Whether the task is being stopped on a node that can report its end.
-fn is_stopping(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
-    !is_desired(task) && is_on_node(task) && pass.is_node_alive(task.node_id) && task.deferred_stop().is_none()
-}
-
-/// Returns the time until which the task may be neither started nor replaced, or `None` if it need not wait.
-pub(crate) fn waits_until(pass: &ServicePass<'_, '_>, key: SlotKey, task: &Task) -> Option<Timestamp> {
-    let now = pass.planning.now;
-    if let Some(after) = task.start_after.filter(|after| now < *after) {
-        return Some(after);
-    }
-    let predecessor = task.predecessor().filter(|predecessor| !predecessor.until.is_zero())?;
-    let timeout = pass.tasks(key).iter().filter(|t| t.id != task.id && is_stopping(pass, t)).map(|t| stop_timeout(pass, t)).max()?;
-    // The agent may have learned of the stop only from this leader.
-    Some(predecessor.until.max(pass.planning.leader_since.after(timeout))).filter(|until| now < *until)
 }

@@ -1,29 +1,21 @@
-//! Moves running replicas to other nodes: those that a rebalance has marked, and those whose node breaks a rule about another service
-//! or cannot hold a new sidecar.
+//! Advances a *relocation*: a replacement that keeps the old task if the new one fails or has no node.
 //!
-//! A relocation marks its two tasks as a drain does, so updates and drains count it against the parallelism. Unlike a drain, it keeps the
-//! old task if the new one fails or has no node.
+//! The old task holds the record of the relocation, and passes it to the new one after a success.
 
-use super::{
-    affinity::{conflicting_services, misplaced_slots},
-    drain::{drain_settings, move_deadline},
-    restart::{inherited_history, should_restart, stopping_predecessor},
-    service_pass::ServicePass,
-    update_settings::UpdateSettings,
-};
+use super::{phase::SlotPhase, restart::should_restart, settings::UpdateSettings, step};
 use crate::{
-    defaults::{FAILURE_WINDOW, PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
-    plan::Progress,
+    defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
+    orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
     predicates::{has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks, relocation_state},
     scheduler::filters::{FilterFailures, PlacementRequest},
     sidecars::outgrown_slots,
     slots::SlotKey,
 };
-use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Predecessor, RebalanceMove, Relocation, Task};
+use std::sync::Arc;
+use swarm_state::{RebalanceMove, Relocation, Task};
 use swarm_types::{
-    NodeId, NodeState, TaskState, Timestamp,
-    placement::TaskMoveState::{self, Cancelled, Failed, Moved, Moving, Waiting},
+    NodeId, NodeState, Timestamp,
+    placement::TaskMoveState::{self, Cancelled, Failed, Moved, Waiting},
 };
 
 const SERVICE_CHANGED: &str = "the service has changed";
@@ -40,11 +32,7 @@ enum RelocationStep {
     End(TaskMoveState, String),
 }
 
-pub(super) fn open_slots(pass: &ServicePass<'_, '_>) -> Vec<SlotKey> {
-    pass.view.into_iter().flat_map(|view| view.relocations()).copied().collect()
-}
-
-/// Completes or ends the slot's relocation. It precedes the restart policy, which would replace a failed successor.
+/// Completes or ends the slot's relocation.
 pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
     let Some(old) = tasks.iter().find(|task| has_open_relocation(task)) else { return };
@@ -77,7 +65,7 @@ pub(super) fn advance_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
                 _ => {}
             }
             if is_desired(old) {
-                pass.edit(key, old.id, |task| (task.replaced, task.drain_deadline) = (false, None));
+                step::keep(pass, key, old);
             }
             end(pass, key, old, state, error);
         }
@@ -123,73 +111,16 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if planning.now < until { Wait(Some(until)) } else { step }
 }
 
-/// Starts as many relocations as the parallelism and the delay allow. A running update goes first.
-pub(super) fn start_relocations(pass: &mut ServicePass<'_, '_>) -> Progress {
-    if pass.is_global || pass.service().rollout.is_some() {
-        return Progress::Complete;
-    }
-    let mut misplaced = outgrown_slots(pass.planning, &pass.service());
-    misplaced.extend(misplaced_slots(pass));
-    let slots: BTreeSet<SlotKey> = open_slots(pass).into_iter().chain(misplaced.keys().copied()).collect();
-    if slots.is_empty() {
-        return Progress::Complete;
-    }
-    let settings = UpdateSettings::of(&pass.service());
-    let mut busy = pass.all_slots().into_iter().filter(|key| is_busy(pass, *key, settings)).count();
-    for key in slots {
-        if busy >= settings.parallelism {
-            break;
-        }
-        if pass.is_full() {
-            return Progress::SlotsOnly;
-        }
-        let Some(task) = movable_task(pass, key).filter(|_| !pass.planning.moving_slots.contains(&(pass.id, key))) else { continue };
-        let planned = rebalance_move(&task).filter(|_| relocation_state(&task) == Some(Waiting));
-        let may_start = match planned {
-            Some(planned) => confirm_target(pass, key, &task, planned),
-            None => misplaced.get(&key).is_some_and(|due| is_due(pass, key, &task, *due)),
-        };
-        if may_start {
-            start(pass, key, &task, planned);
-            busy += 1;
-        }
-    }
-    Progress::Complete
-}
-
-/// Whether the slot counts against the parallelism. Schedules a pass for the time when that ends.
-fn is_busy(pass: &mut ServicePass<'_, '_>, key: SlotKey, settings: UpdateSettings) -> bool {
-    let now = pass.planning.now;
-    let tasks = pass.tasks(key);
-    let moved = || tasks.iter().filter(|task| relocation_state(task) == Some(Moved));
-    let delay_end = moved().filter_map(|task| Some(task.running_since?.after(settings.delay))).filter(|until| now < *until).max();
-    let until = move_deadline(&tasks, now).max(delay_end);
-    if let Some(until) = until {
-        pass.planning.dirty_set.mark_at(until, pass.id, None);
-    }
-    until.is_some()
-        || tasks.iter().any(|task| relocation_state(task) == Some(Moving))
-        || moved().any(|task| is_live(task) && is_on_node(task) && task.status.state < TaskState::Running)
-}
-
 /// Returns the slot's only desired task, if it runs and neither an update nor a drain replaces it.
-fn movable_task(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Arc<Task>> {
+pub(crate) fn movable_task(pass: &ServicePass<'_, '_>, key: SlotKey) -> Option<Arc<Task>> {
     let tasks = pass.tasks(key);
-    let mut desired = tasks.iter().filter(|task| is_desired(task));
-    let task = desired.next().filter(|task| task.status.state == TaskState::Running && !task.replaced && desired.next().is_none())?;
+    let SlotPhase::Steady(task) = SlotPhase::of(&tasks) else { return None };
     (has_usable_node(pass, task) && !pass.is_outdated(task) && should_restart(pass, task)).then(|| Arc::clone(task))
 }
 
-fn is_due(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, due: Timestamp) -> bool {
-    let due = if relocation_state(task) == Some(Failed) { due.max(task.updated_at.after(FAILURE_WINDOW)) } else { due };
-    if pass.planning.now < due {
-        pass.recheck_at(due, key);
-    }
-    pass.planning.now >= due
-}
-
 /// Whether the planned node takes the task now. Ends the move if waiting cannot help.
-fn confirm_target(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, RebalanceMove { from, to, .. }: RebalanceMove) -> bool {
+pub(crate) fn confirm_target(pass: &mut ServicePass<'_, '_>, key: SlotKey, RebalanceMove { from, to, .. }: RebalanceMove) -> bool {
+    let Some(task) = &movable_task(pass, key) else { return false };
     let loads = &*pass.planning.loads;
     let template = pass.template_for(task);
     if template.spread.is_empty() && loads.of_service_on(pass.id, to).staying >= loads.of_service_on(pass.id, from).staying {
@@ -217,32 +148,12 @@ fn may_fit_later(pass: &ServicePass<'_, '_>, id: NodeId) -> bool {
     node.is_some_and(|node| node.api.status.state != NodeState::Ready || state.tasks_of_node(id).any(is_leaving))
 }
 
-fn start(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, rebalance: Option<RebalanceMove>) {
-    let settings = drain_settings(pass.planning.state, &pass.service());
-    let until = pass.planning.now.after(settings.progress_timeout.saturating_add(settings.monitor));
-    pass.edit(key, old.id, |task| {
-        task.replaced = true;
-        task.drain_deadline = Some(until);
-        task.relocation = Some(Box::new(Relocation { state: Moving, rebalance, error: String::new() }));
-    });
-    let handover = Predecessor { task: old.id, until: Timestamp::default() };
-    let predecessor = if rebalance.is_some() || settings.start_first { stopping_predecessor(pass, key) } else { Some(handover) };
-    let (restarts, failures) = inherited_history(pass, old);
-    pass.create(key, |new| {
-        new.node_id = rebalance.map(|planned| planned.to);
-        new.predecessor = predecessor.map(Box::new);
-        new.drain_deadline = Some(until);
-        new.restarts = restarts.into();
-        new.failures = failures.into();
-    });
-}
-
 fn end(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, state: TaskMoveState, error: String) {
     let record = Relocation { state, rebalance: rebalance_move(task), error };
     pass.edit(key, task.id, |task| task.relocation = Some(Box::new(record)));
 }
 
-fn rebalance_move(task: &Task) -> Option<RebalanceMove> {
+pub(crate) fn rebalance_move(task: &Task) -> Option<RebalanceMove> {
     task.relocation.as_ref()?.rebalance
 }
 

@@ -3,13 +3,10 @@
 //! A canary task never becomes a replica. After a promotion it serves until the update has replaced the last replica, so the replicas keep
 //! their slots and the service never has fewer tasks than in an update without a canary.
 
-use super::{
-    service_pass::ServicePass,
-    update_settings::UpdateSettings,
-    updater::{early_exit_reason, is_overdue, overdue_reason, progress_deadline},
-};
+use super::verdict::{early_exit_reason, overdue_reason};
 use crate::{
     canary::{canary_count, canary_policy, roll_back_canary},
+    orchestrator::{replacement::settings::UpdateSettings, service_pass::ServicePass},
     predicates::{ended_by_itself, is_desired, is_live},
     slots::SlotKey,
 };
@@ -28,11 +25,11 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let has_ended = if is_desired(&task) { ended_by_itself(&task) } else { !task.replaced };
     let reason = if has_ended {
         early_exit_reason(&task)
-    } else if is_overdue(&task, settings, pass.planning) {
+    } else if settings.is_overdue(&task, pass.planning) {
         overdue_reason(&task, settings)
     } else {
         if is_live(&task) && task.status.state < TaskState::Running {
-            pass.recheck_at(progress_deadline(&task, settings, pass.planning), key);
+            pass.recheck_at(settings.progress_deadline(&task, pass.planning), key);
         }
         return;
     };

@@ -1,15 +1,9 @@
-//! Reconciles and scales replicated services: a fixed number of slots with one task each.
+//! Scales a replicated service: a fixed number of slots with one task each.
 
-use super::{
-    canary, drain,
-    handover::{cancel_abandoned_handover, start_ready_tasks},
-    relocation,
-    restart::{deferred_stop::defer_if_node_is_down, restart, stopping_predecessor, waits_until},
-    service_pass::ServicePass,
-};
+use super::{replacement::predecessor::stopping_predecessor, service_pass::ServicePass, update::canary};
 use crate::{
     plan::Progress,
-    predicates::{has_open_relocation, is_desired, is_drained, is_draining, may_run_tasks},
+    predicates::is_desired,
     service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
 };
@@ -20,33 +14,6 @@ use std::{
 };
 use swarm_state::Task;
 use swarm_types::{NodeId, TaskState};
-
-/// Replaces the slot's tasks that ended or must leave their node, and starts the tasks that are ready.
-pub(crate) fn reconcile_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
-    relocation::advance_slot(pass, key);
-    for task in pass.tasks(key).iter() {
-        if !is_desired(task) {
-            pass.finish_stopping(key, task);
-        } else if task.status.state.is_terminal() {
-            match waits_until(pass, key, task) {
-                Some(at) => pass.recheck_at(at, key),
-                None => restart(pass, key, task),
-            }
-        } else if task.node_id.is_some() && !has_open_relocation(task) {
-            match pass.planning.node(task.node_id) {
-                Some(node) if is_drained(node) => drain::move_task(pass, key, task),
-                Some(node) if may_run_tasks(Some(node)) && is_draining(task) => drain::cancel_move(pass, key, task),
-                Some(node) if may_run_tasks(Some(node)) => {}
-                _ => {
-                    defer_if_node_is_down(pass, key, task);
-                    restart(pass, key, task);
-                }
-            }
-        }
-    }
-    cancel_abandoned_handover(pass, key);
-    start_ready_tasks(pass, key);
-}
 
 /// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {

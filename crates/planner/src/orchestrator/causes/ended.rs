@@ -1,0 +1,45 @@
+//! Replaces the tasks that have ended or lost their node, in all modes except a job on a schedule.
+
+use crate::{
+    orchestrator::{
+        eligibility::NodeEligibility,
+        replacement::{
+            deferred_stop::defer_if_node_is_down,
+            overlap::may_outstay_drain,
+            predecessor::waits_until,
+            restart::{restart, should_restart},
+        },
+        service_pass::ServicePass,
+    },
+    predicates::{has_open_relocation, is_desired, may_run_tasks},
+    slots::SlotKey,
+};
+use swarm_state::Task;
+
+/// `eligibility` is that of the slot's node in a global mode, and otherwise `Eligible`.
+pub(crate) fn reconcile_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, eligibility: NodeEligibility) {
+    if !is_desired(task) {
+        pass.finish_stopping(key, task);
+    } else if eligibility == NodeEligibility::Unavailable {
+        let frees_slot = should_restart(pass, task);
+        defer_if_node_is_down(pass, key, task);
+        pass.stop(key, task.id, frees_slot);
+    } else if eligibility == NodeEligibility::Unsuitable {
+        pass.stop(key, task.id, true);
+    } else if task.status.state.is_terminal() {
+        match waits_until(pass, key, task) {
+            Some(at) => pass.recheck_at(at, key),
+            None => restart(pass, key, task),
+        }
+    } else if !pass.is_global && has_lost_node(pass, task) {
+        defer_if_node_is_down(pass, key, task);
+        restart(pass, key, task);
+    }
+}
+
+fn has_lost_node(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    task.node_id.is_some()
+        && !may_run_tasks(pass.planning.node(task.node_id).map(|node| &**node))
+        && !has_open_relocation(task)
+        && !may_outstay_drain(pass, task)
+}

@@ -1,0 +1,48 @@
+//! Wants a replacement for each replica whose node breaks a rule about another service, or cannot hold a new sidecar.
+
+use crate::{
+    defaults::FAILURE_WINDOW,
+    orchestrator::{
+        affinity::misplaced_slots,
+        replacement::{
+            relocation::movable_task,
+            request::{OnFailure, Replacement, Urgency},
+            settings::UpdateSettings,
+        },
+        service_pass::ServicePass,
+    },
+    predicates::relocation_state,
+    sidecars::outgrown_slots,
+};
+use swarm_types::placement::TaskMoveState;
+
+/// A running update goes first, and so does the planned move of a rebalance.
+pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
+    let service = pass.service();
+    if pass.is_global || service.rollout.is_some() {
+        return Vec::new();
+    }
+    let mut misplaced = outgrown_slots(pass.planning, &service);
+    misplaced.extend(misplaced_slots(pass));
+    let mut replacements = Vec::new();
+    for (key, due) in misplaced {
+        let Some(task) = movable_task(pass, key) else { continue };
+        let due = match relocation_state(&task) {
+            Some(TaskMoveState::Waiting) => continue,
+            Some(TaskMoveState::Failed) => due.max(task.updated_at.after(FAILURE_WINDOW)),
+            _ => due,
+        };
+        if pass.planning.now < due {
+            pass.recheck_at(due, key);
+            continue;
+        }
+        replacements.push(Replacement {
+            key,
+            urgency: Urgency::Optional,
+            parallelism: UpdateSettings::of(&service).parallelism,
+            start_first: UpdateSettings::for_move(pass.planning.state, &service).start_first,
+            on_failure: OnFailure::KeepOld(None),
+        });
+    }
+    replacements
+}

@@ -1,0 +1,31 @@
+//! Wants a replacement for each replica that a rebalance has marked.
+
+use crate::{
+    orchestrator::{
+        replacement::{
+            relocation::{movable_task, rebalance_move},
+            request::{OnFailure, Replacement, Urgency},
+            settings::{UpdateSettings, is_stop_first_singleton},
+        },
+        service_pass::ServicePass,
+    },
+    predicates::relocation_state,
+    slots::SlotKey,
+};
+use swarm_types::placement::TaskMoveState;
+
+/// A running update goes first. Each move starts first, unless the task must not run twice.
+pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
+    let service = pass.service();
+    let replace = |key: &SlotKey| {
+        let task = movable_task(pass, *key).filter(|task| relocation_state(task) == Some(TaskMoveState::Waiting))?;
+        Some(Replacement {
+            key: *key,
+            urgency: Urgency::Optional,
+            parallelism: UpdateSettings::of(&service).parallelism,
+            start_first: !is_stop_first_singleton(&service),
+            on_failure: OnFailure::KeepOld(Some(rebalance_move(&task)?)),
+        })
+    };
+    pass.view.into_iter().filter(|_| service.rollout.is_none()).flat_map(|view| view.relocations()).filter_map(replace).collect()
+}

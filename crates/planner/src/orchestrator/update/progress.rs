@@ -1,0 +1,150 @@
+//! Decides when an update starts, stalls and completes.
+
+use super::verdict::{complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back, start_update};
+use crate::{
+    orchestrator::{
+        causes::outdated::{UpdateWork, is_part_of_update, is_rolling, remaining_work},
+        replacement::{
+            handover::stop_first_if_blocked,
+            overlap::{stop_duplicate_tasks, stop_superseded_tasks},
+            settings::UpdateSettings,
+        },
+        service_pass::ServicePass,
+    },
+    plan::Progress,
+    predicates::{is_created_by_update, is_live},
+    slots::SlotKey,
+};
+use std::collections::BTreeSet;
+use swarm_state::Service;
+use swarm_types::{TaskState, Timestamp, UpdateState};
+
+/// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It precedes the beginning of further ones.
+pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
+    let service = pass.service();
+    let settings = UpdateSettings::of(&service);
+    if !is_rolling(&service) {
+        return stop_duplicate_tasks(pass, reconciled, settings);
+    }
+    if service.rollout.is_none() {
+        let is_updating = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
+        // Without a running update, only the reconciled slots can have become outdated.
+        if !is_updating && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none()) {
+            return Progress::Complete;
+        }
+        match count_outdated(pass) {
+            0 => complete_update(pass),
+            count => start_update(pass, count),
+        }
+    }
+    let service = pass.service();
+    let mut begun = pass.all_slots();
+    begun.retain(|key| matches!(remaining_work(pass, *key, &service), Some(UpdateWork::Finish | UpdateWork::Failed(_))));
+    for key in &begun {
+        if pass.is_full() {
+            return Progress::SlotsOnly;
+        }
+        stop_superseded_tasks(pass, *key, settings.start_first);
+    }
+    begun.into_iter().filter(|_| settings.start_first).for_each(|key| stop_first_if_blocked(pass, key));
+    Progress::Complete
+}
+
+/// Completes the running update, or ends it if it cannot complete.
+pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
+    let service = pass.service();
+    if service.rollout.is_none() || !is_rolling(&service) {
+        return;
+    }
+    let settings = UpdateSettings::of(&service);
+    let slots = Vec::from_iter(pass.all_slots().into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)));
+    let is_open = slots.iter().any(|slot| slot.is_unfinished);
+    let stuck = slots.iter().find_map(|slot| slot.stuck.clone());
+    match stuck.filter(|_| !is_open).or_else(|| stall_reason(pass, &slots, settings)) {
+        // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
+        Some(reason) => pause_or_roll_back(pass, &reason, settings),
+        None => complete_after_monitor(pass, is_open, settings),
+    }
+}
+
+struct SlotProgress {
+    key: SlotKey,
+    is_unfinished: bool,
+    /// The reason why the update no longer waits for a slot that keeps its old task.
+    stuck: Option<String>,
+    /// The last time at which a task of this update was created or started to run.
+    progressed_at: Option<Timestamp>,
+}
+
+/// Schedules a pass for the progress deadline of each task that does not run yet.
+fn inspect_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey, service: &Service, settings: UpdateSettings) -> Option<SlotProgress> {
+    if !is_part_of_update(pass, key) {
+        return None;
+    }
+    let mut slot = SlotProgress { key, is_unfinished: pass.is_held_by_volume_move(key), stuck: None, progressed_at: None };
+    if slot.is_unfinished {
+        return Some(slot);
+    }
+    // This includes the tasks of an update that this one superseded.
+    for task in pass.tasks(key).iter().filter(|task| task.by_update && task.spec == service.current.template) {
+        if settings.is_overdue(task, pass.planning) {
+            slot.stuck = Some(overdue_reason(task, settings));
+        } else if is_live(task) && task.status.state < TaskState::Running {
+            slot.is_unfinished = true;
+            pass.recheck_at(settings.progress_deadline(task, pass.planning), key);
+        }
+        if is_created_by_update(task, service) {
+            slot.progressed_at = slot.progressed_at.max(task.running_since).max(Some(task.created_at));
+        }
+    }
+    match remaining_work(pass, key, service) {
+        None => slot.stuck = None,
+        Some(UpdateWork::Failed(task)) => slot.stuck = Some(early_exit_reason(&task)),
+        Some(UpdateWork::Begin | UpdateWork::Finish) => slot.is_unfinished |= slot.stuck.is_none(),
+    }
+    Some(slot)
+}
+
+/// Returns the reason to abort an update that has stalled, for example because its tasks keep failing or wait for each other. While slots
+/// remain, the update must create or start a task within twice the progress timeout, plus the delay.
+fn stall_reason(pass: &mut ServicePass<'_, '_>, slots: &[SlotProgress], settings: UpdateSettings) -> Option<String> {
+    let started = pass.service().rollout.as_ref()?.started;
+    let first = slots.iter().find(|slot| slot.is_unfinished)?;
+    let timeout = settings.progress_timeout.saturating_mul(2).saturating_add(settings.delay);
+    let until =
+        slots.iter().filter_map(|slot| slot.progressed_at).fold(started.max(pass.planning.leader_since), Timestamp::max).after(timeout);
+    if pass.planning.now < until {
+        pass.planning.dirty_set.mark_at(until, pass.id, None);
+        return None;
+    }
+    let tasks = pass.tasks(first.key);
+    let status = &tasks.iter().rev().find(|t| !t.status.err.is_empty()).or(tasks.last())?.status;
+    let detail = if status.err.is_empty() { &status.message } else { &status.err };
+    Some(format!("because it made no progress within {} s: {detail}", timeout.as_secs()))
+}
+
+/// Completes the update when all slots are finished and the last monitor period has passed.
+fn complete_after_monitor(pass: &mut ServicePass<'_, '_>, open: bool, settings: UpdateSettings) {
+    let Some(rollout) = pass.service().rollout.clone() else { return };
+    let now = pass.planning.now;
+    if open {
+        if !rollout.last_slot_done.is_zero() {
+            set_last_slot_done(pass, Timestamp::default());
+        }
+    } else if rollout.last_slot_done.is_zero() {
+        set_last_slot_done(pass, now);
+        pass.planning.dirty_set.mark_at(now.after(settings.monitor), pass.id, None);
+    } else if now >= rollout.last_slot_done.after(settings.monitor) {
+        complete_update(pass);
+    } else {
+        pass.planning.dirty_set.mark_at(rollout.last_slot_done.after(settings.monitor), pass.id, None);
+    }
+}
+
+fn set_last_slot_done(pass: &mut ServicePass<'_, '_>, at: Timestamp) {
+    pass.edit_service(|service| {
+        if let Some(rollout) = &mut service.rollout {
+            rollout.last_slot_done = at;
+        }
+    });
+}

@@ -1,0 +1,151 @@
+//! Counts the failures of an update, and writes its status.
+
+use super::dependencies::missing_dependencies;
+use crate::{
+    allocator::endpoints::{drop_taken_ports, endpoint_after},
+    autoscale::restore_count,
+    canary::ROLLED_BACK,
+    orchestrator::{
+        causes::outdated::{is_paused, remaining_work},
+        eligibility::is_excluded,
+        replacement::settings::{UpdateSettings, is_rolling_back},
+        service_pass::ServicePass,
+    },
+    predicates::{is_created_by_update, is_desired},
+    slots::SlotKey,
+};
+use swarm_state::{Rollout, Service, Task};
+use swarm_types::{FailureAction, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus, Version};
+
+/// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if too many have failed.
+pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
+    // A sidecar that ends with its primary is no failure of its update.
+    if pass.service().rollout.is_none() || pass.is_sidecar && is_excluded(pass, key) {
+        return;
+    }
+    for task in pass.tasks(key).iter() {
+        let service = pass.service();
+        let Some(rollout) = service.rollout.as_ref().filter(|_| !is_paused(&service)) else { return };
+        let settings = UpdateSettings::of(&service);
+        if settings.failure_action == FailureAction::Continue {
+            return;
+        }
+        let early = task.running_since.is_none_or(|since| task.updated_at.since(since) <= settings.monitor);
+        let ended = is_desired(task) && matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
+            continue;
+        }
+        if ended && early {
+            record_failure(pass, &service, task.id, &early_exit_reason(task), settings);
+        } else if settings.is_overdue(task, pass.planning) && !is_excluded(pass, key) {
+            record_failure(pass, &service, task.id, &overdue_reason(task, settings), settings);
+        }
+    }
+}
+
+/// The text up to the colon is Docker's.
+pub(super) fn early_exit_reason(task: &Task) -> String {
+    let cause = if task.status.err.is_empty() { format!("it is {}", task.status.state) } else { task.status.err.clone() };
+    format!("due to failure or early termination of task {}: {cause}", task.id)
+}
+
+pub(super) fn overdue_reason(task: &Task, settings: UpdateSettings) -> String {
+    let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
+    format!("because task {} did not run within {} s; it is {}: {detail}", task.id, settings.progress_timeout.as_secs(), task.status.state)
+}
+
+fn record_failure(pass: &mut ServicePass<'_, '_>, service: &Service, task: TaskId, reason: &str, settings: UpdateSettings) {
+    let mut rollout = service.rollout.clone().unwrap_or_default();
+    rollout.failed.push(task);
+    #[expect(clippy::cast_precision_loss, reason = "a ratio of slots needs no more digits")]
+    let ratio = rollout.failed.len() as f32 / rollout.slots_total.max(1) as f32;
+    if ratio <= settings.max_failure_ratio {
+        return pass.edit_service(|service| service.rollout = Some(rollout));
+    }
+    pause_or_roll_back(pass, reason, settings);
+}
+
+/// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the update until the operator changes the
+/// service.
+pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &str, settings: UpdateSettings) {
+    let now = pass.planning.now;
+    let state = pass.planning.state;
+    pass.edit_service(|service| {
+        service.rollout = None;
+        let rolling_back = is_rolling_back(service);
+        let should_roll_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
+        // A rollback to a spec that cannot start would stop the running tasks permanently.
+        let missing = service
+            .previous
+            .as_ref()
+            .filter(|_| should_roll_back)
+            .map(|previous| missing_dependencies(state, &previous.spec))
+            .unwrap_or_default();
+        let previous = if should_roll_back && missing.is_empty() { service.previous.take() } else { None };
+        match previous {
+            Some(previous) => {
+                service.endpoint = endpoint_after(&service.endpoint, &previous.spec);
+                drop_taken_ports(state, service.id, &mut service.endpoint);
+                service.current = restore_count(previous, service);
+                service.spec_version = Version::default();
+                set_status(service, UpdateState::RollbackStarted, format!("update rolled back {reason}"), now);
+            }
+            None if rolling_back => set_status(service, UpdateState::RollbackPaused, format!("rollback paused {reason}"), now),
+            None if !missing.is_empty() => {
+                let message = format!("update paused {reason}; it cannot be rolled back without {}", missing.join(", "));
+                set_status(service, UpdateState::Paused, message, now);
+            }
+            None => set_status(service, UpdateState::Paused, format!("update paused {reason}"), now),
+        }
+    });
+    let service = pass.service();
+    if is_rolling_back(&service) {
+        // The count includes the failed task's slot, so the rollback completes only when that slot runs again.
+        start_update(pass, count_outdated(pass));
+    }
+}
+
+/// Returns the number of slots that the update must change.
+pub(super) fn count_outdated(pass: &ServicePass<'_, '_>) -> usize {
+    let service = pass.service();
+    pass.all_slots().into_iter().filter(|key| remaining_work(pass, *key, &service).is_some()).count()
+}
+
+pub(super) fn start_update(pass: &mut ServicePass<'_, '_>, slots: usize) {
+    let now = pass.planning.now;
+    pass.edit_service(|service| {
+        if !is_rolling_back(service) {
+            service.update = None;
+            set_status(service, UpdateState::Updating, "update in progress".to_owned(), now);
+        }
+        service.rollout = Some(Rollout { started: now, slots_total: slots as u64, ..Rollout::default() });
+    });
+}
+
+pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
+    let now = pass.planning.now;
+    pass.edit_service(|service| {
+        service.rollout = None;
+        let (state, message) = if is_rolling_back(service) {
+            (UpdateState::RollbackCompleted, "rollback completed")
+        } else {
+            (UpdateState::Completed, "update completed")
+        };
+        // The rollback of a canary completes at once, so no client has seen its reason yet.
+        let reason = service.update.as_ref().map(|update| update.message.as_str()).filter(|message| message.starts_with(ROLLED_BACK));
+        set_status(service, state, reason.unwrap_or(message).to_owned(), now);
+    });
+}
+
+fn set_status(service: &mut Service, state: UpdateState, message: String, now: Timestamp) {
+    let status = service.update.get_or_insert_with(UpdateStatus::default);
+    status.state = state;
+    status.message = message;
+    match state {
+        UpdateState::Updating | UpdateState::RollbackStarted => {
+            status.started_at.get_or_insert(now);
+        }
+        UpdateState::Completed | UpdateState::RollbackCompleted => status.completed_at = Some(now),
+        UpdateState::Paused | UpdateState::RollbackPaused => {}
+    }
+}
