@@ -15,7 +15,7 @@ run_test() {
 }
 
 run_seeds() {
-	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000
+	build_optimized && "$optimized/swarm-simulation" --seeds 0..1000 && "$optimized/swarm-simulation" --seeds 6000000..6000100
 }
 
 run_chaos() {

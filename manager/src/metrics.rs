@@ -5,9 +5,9 @@
 
 use crate::{
     blocking,
+    controllers::PlannerMetrics,
     dispatcher::Dispatcher,
     node_reports::AutoscaleStatuses,
-    planner_loop::PlannerMetrics,
     raft::RaftNode,
     store::{Leadership, Store},
 };
@@ -63,7 +63,7 @@ impl MetricSources {
         if leadership.is_own() {
             add_cluster(&mut out, &store);
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
-            crate::volume_loop::add_volume_metrics(&mut out, &store.state());
+            crate::volumes::add_volume_metrics(&mut out, &store.state());
             self.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());

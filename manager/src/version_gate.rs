@@ -2,6 +2,12 @@
 //!
 //! An older manager cannot decode a newer kind of object, and ignores a newer label. So all members must report a sufficient release
 //! before the first use, and `Cluster::min_release` then keeps older managers out. These functions are pure.
+//!
+//! Invariants:
+//! - The minimum is in the state and never decreases, so a new leader or a manager that is down blocks no feature in use.
+//! - The leader adds no member below the minimum. One lock serializes joins and the gate.
+//! - A manager stops when its snapshot or its log has a minimum above its release, because it would ignore or drop data.
+//! - A label that its service already has passes admission and the gate, so every stored service can be scaled and rolled back.
 
 use swarm_state::Requirement;
 use swarm_types::Release;

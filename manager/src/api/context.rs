@@ -8,7 +8,7 @@ use crate::{
     node_reports::{AutoscaleStatuses, FindingsCache, UsageCache},
     node_streams::NodeStreams,
     store::Store,
-    volume_loop::MoveProgress,
+    volumes::MoveProgress,
 };
 use axum::body::Body;
 use futures_util::future::BoxFuture;

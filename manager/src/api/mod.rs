@@ -20,7 +20,6 @@ mod schedules;
 mod serve;
 mod status;
 
-mod autoscale;
 mod handlers;
 mod json_chunks;
 mod stacks;
@@ -41,12 +40,12 @@ mod unsupported;
 #[cfg(test)]
 mod tests;
 
-pub use autoscale::run_autoscaler;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub(crate) use credentials::ensure_user_ca;
 pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub use port::{Port, WebFile};
 pub use serve::{record_remote_access, router};
-pub use stacks::deployer::run_deployer;
+pub(crate) use stack_policy::enforce as enforce_stack_policy;
+pub(crate) use stacks::step::advance_stack;
 pub use status::ApiError;

@@ -18,7 +18,7 @@ pub(super) fn stored_or_new(state: &State, stack: &str) -> Arc<StackPolicy> {
 }
 
 /// Appends the policy to `changes` if the write restricts the stack or takes from its quota. Otherwise returns a guard for the policy.
-pub(super) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
+pub(crate) fn enforce(view: &View, changes: &mut Vec<Change>, only_scales: bool) -> Result<Option<Guard>, Denial> {
     // One service of a batch may take what another one frees.
     if changes.iter().filter(|change| matches!(change.key(), Key::Service(_) | Key::Secret(_) | Key::Config(_))).count() > 1 {
         let mut after = view.state.clone();

@@ -10,17 +10,10 @@
 //! returns. Chains therefore include the cross-signed certificate until that node's certificate has expired.
 
 use super::external::{ExternalCaClient, ExternalCaError, cas_for_root};
-use crate::store::Store;
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::time::SystemTime;
 use swarm_pki::{CaError, CrossSignError, JoinToken, RootBundle, RootCa, RootsError, check_successor};
-use swarm_state::{Batch, Change, Cluster, FormerRoot, Object, RootRotation, State};
-use swarm_types::{Actor, CaConfig, JoinTokens, Timestamp, TlsInfo, Version};
-
-/// The delay after a failed attempt to finish a rotation.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+use swarm_state::{Cluster, FormerRoot, RootRotation, State};
+use swarm_types::{CaConfig, JoinTokens, Timestamp, TlsInfo, Version};
 
 /// A node that misses more rotations than this must join again.
 const FORMER_ROOTS_MAX: usize = 3;
@@ -158,7 +151,7 @@ fn publish_issuer(cluster: &mut Cluster, roots: &RootBundle) {
 }
 
 /// Returns the cluster with the new root, or `None` until every node has a certificate from the new key.
-fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
+pub(crate) fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, RootsError> {
     let Some((cluster, rotation)) = state.cluster().and_then(|c| Some((c, c.root_rotation.as_ref()?))) else { return Ok(None) };
     let issuer = &cluster.api.tls_info.cert_issuer_public_key;
     if !state.nodes().all(|node| node.api.description.tls_info.cert_issuer_public_key == *issuer) {
@@ -192,50 +185,13 @@ fn plan_completion(state: &State, now: Timestamp) -> Result<Option<Cluster>, Roo
     Ok(Some(done))
 }
 
-/// Finishes root rotations while this manager is the leader.
-pub async fn run(store: Store) {
-    let mut states = store.watch_state();
-    let mut clusters = store.watch_cluster();
-    let mut leadership = store.leadership();
-    loop {
-        let is_leader = leadership.borrow_and_update().is_own();
-        let is_due = is_leader && clusters.borrow_and_update().as_ref().is_some_and(|cluster| cluster.root_rotation.is_some());
-        let state = states.borrow_and_update().clone();
-        if is_due && let Err(error) = finish(&store, &state).await {
-            tracing::warn!(error, "the cluster's root certificate could not be replaced yet");
-            tokio::time::sleep(RETRY_DELAY).await;
-            continue;
-        }
-        // The wait can take months, and the state would keep all objects that change meanwhile in memory.
-        drop(state);
-        // All branches are cancel-safe. Node changes matter only during a rotation.
-        let changed = tokio::select! {
-            changed = states.changed(), if is_due => changed,
-            changed = clusters.changed() => changed,
-            changed = leadership.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
-        }
-    }
-}
-
-async fn finish(store: &Store, state: &State) -> Result<(), String> {
-    let now = crate::now();
-    let Some(cluster) = plan_completion(state, now).map_err(|error| crate::chain(&error))? else { return Ok(()) };
-    let digest = RootBundle::from_pem(&cluster.api.tls_info.trust_root).map(|roots| roots.digest().hex()).unwrap_or_default();
-    let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
-    let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
-    store.propose(batch).await.map_err(|error| crate::chain(&error))?;
-    tracing::info!(digest, "the cluster has a new root certificate");
-    Ok(())
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
     use crate::ca::{first_node, sign};
-    use swarm_types::{Availability, ClusterId, NodeId, Swarm};
+    use std::{sync::Arc, time::Duration};
+    use swarm_state::{Batch, Change, Object};
+    use swarm_types::{Actor, Availability, ClusterId, NodeId, Swarm};
 
     const NOW: Timestamp = Timestamp::from_nanos(7);
 

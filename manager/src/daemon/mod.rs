@@ -9,17 +9,16 @@ mod open;
 mod process_lock;
 
 use crate::{
-    api, ca,
+    api,
     config::Config,
     control::{self, Control, Phase},
+    controllers::{self, HintSender, PlannerMetrics},
     disk_space::DiskSpace,
     dispatcher::Dispatcher,
     epochs::{self, EpochAnnouncer},
-    hints,
     loops::Loops,
     metrics, node_streams,
     peer::Peers,
-    planner_loop::{self, PlannerMetrics},
     raft::{membership::announce, routes::RaftRoutes},
     recovery::{
         autolock::{self, UnlockOutcome},
@@ -32,7 +31,6 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use certificates::reload_certificates;
-use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use identity::Identity;
 use join::{become_member, exit_as_removed, until_removed};
@@ -141,9 +139,15 @@ async fn start(
         addresses_rx: addresses.subscribe(),
         findings_tx: watch::Sender::default(),
     };
-    let usage = context.usage.clone();
     let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
-    let autoscaler = api::run_autoscaler(context.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let controllers = controllers::Dependencies {
+        context: context.clone(),
+        dispatcher: dispatcher.clone(),
+        usage_link: Arc::clone(&leader_client) as Arc<_>,
+        copier: Arc::new(handlers.streams.clone()),
+        hint_sender: HintSender::over_udp(addresses.subscribe(), Arc::clone(&live)),
+        planner_metrics: PlannerMetrics::default(),
+    };
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
     let control = Control {
         api_fault_rx,
@@ -164,14 +168,11 @@ async fn start(
     let socket = control::listen(&config.socket).with_context(|| format!("could not listen on {}", config.socket.display()))?;
     let loops = Loops::default();
     let port = loops.spawn("port 2377", server::serve(listener, Arc::clone(&tls), server::router(&handlers)));
-    let planner_metrics = PlannerMetrics::default();
-    loops.spawn("volumes", crate::volume_loop::run(store.clone(), Arc::new(handlers.streams.clone()), context.move_progress.clone()));
     loops.spawn("log reserve", raft.disk_space.clone().refill_log_reserve());
-    loops.spawn("deployer", api::run_deployer(context.clone()));
     let local = control::router(control).merge(metrics::router(
         raft.clone(),
         dispatcher.clone(),
-        planner_metrics.clone(),
+        controllers.planner_metrics.clone(),
         context.autoscaling.clone(),
     ));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
@@ -179,7 +180,6 @@ async fn start(
     }));
     let local = local.merge(handlers.api.clone());
     let local = loops.spawn("private socket", control::serve(socket, local));
-    let planner = loops.spawn("planner", planner_loop::run(store.clone(), planner_metrics));
     let supervised = dispatcher.clone();
     loops.spawn("dispatcher", async move {
         supervised.ended().await;
@@ -188,8 +188,7 @@ async fn start(
     let is_ready = phase.subscribe();
     loops.spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
     loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
-    loops.spawn("root certificate rotation", ca::rotation::run(store.clone()));
-    loops.spawn("certificate reload", reload_certificates(certs, certs_changed, Arc::clone(&live), roots, Arc::clone(&peers), tls));
+    loops.spawn("certificate reload", reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls));
     loops.spawn("worker release", release_workers(store.clone(), dispatcher.clone()));
 
     let participate = async {
@@ -198,20 +197,11 @@ async fn start(
                 phase.send_replace(Phase::Ready);
                 loops.spawn("manager list", known_managers::run(config.state_dir.clone(), identity.node_id, raft.clone()));
                 loops.spawn("address announcements", announce::run(raft.clone(), membership, identity.node_id, addresses.subscribe()));
-                loops.spawn("manager hints", hints::run(store.clone(), live, addresses.subscribe()));
                 loops.spawn("API port", api_port.listen(addresses.subscribe(), api_fault_tx));
-                loops.spawn("versions of secrets and configs", crate::payload_loop::run(store.clone()));
                 loops.spawn("usage reports", collect_usage);
-                loops.spawn("autoscaler", autoscaler);
-                loops.spawn(
-                    "canaries",
-                    planner_loop::canary::run(store.clone(), move |state, service| usage.canary_traffic(state, service)),
-                );
                 loops.spawn("epoch file", known_managers::save_epoch(config.state_dir.clone(), store.clone()));
                 loops.spawn("epoch announcements", announcer.run());
-                let dispatcher = dispatcher.clone();
-                let wait_for_proxies = move |index| dispatcher.clone().wait_for_proxies(index).boxed();
-                loops.spawn("route certificates", crate::proxy::certificate_loop::run(store.clone(), Arc::new(wait_for_proxies)));
+                controllers.start_controllers(&loops, &store);
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
                 until_removed(&raft).await
@@ -237,7 +227,6 @@ async fn start(
     dispatcher.stop();
     let shutdown = async {
         raft.shutdown().await;
-        planner.abort();
         port.abort();
         local.abort();
     };

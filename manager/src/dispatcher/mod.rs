@@ -8,6 +8,8 @@
 //! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
 //! - A new leader gives every node time to reconnect before it marks the node as down.
+//! - A worker receives only the names and the layers of its own images, and its claims displace no other node's
+//!   (`dispatcher/leader/node_claims.rs`), because a worker may be compromised.
 
 mod diagnostics;
 mod image_search;

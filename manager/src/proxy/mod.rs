@@ -5,13 +5,14 @@
 //! - Keys leave the managers only in backups and in the sessions of the nodes that run a proxy. The keys of the CA and of the ACME account
 //!   reach no proxy.
 //! - An order is stored before its first request, so the back-off and the rate limits hold over restarts and elections.
+//! - The CA for routes is apart from that of the nodes, so no route can name the identity of a node.
 
 mod routes;
 mod served;
 
 mod acme;
-pub(crate) mod certificate_loop;
 mod demand;
+pub(crate) mod issuer;
 mod plan;
 mod writes;
 
@@ -21,6 +22,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use acme::client::ProxyBarrier;
 pub(crate) use monitoring::{add_route_metrics, check_routes};
 pub(crate) use routes::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};

@@ -6,6 +6,7 @@
 //! - A snapshot is sent as a stream of objects, so neither side holds it twice. openraft's chunked transport is not used.
 //! - The leader sends entries while its own disk writes them ([`replication::pipeline`]), so a restarted leader never continues its term.
 //! - Raft ids are never reused. A node gets a new one each time it becomes a manager.
+//! - A member is its Raft id and its certificate, so its address may change at any time.
 
 mod election;
 pub mod membership;

@@ -25,6 +25,7 @@ mod process;
 mod runner;
 mod system;
 mod topology;
+mod volumes;
 mod world;
 
 use anyhow::{Context, Result, bail};

@@ -6,6 +6,7 @@ use crate::{
     net::{Connector, Delivery, Net},
     oracle::Oracle,
     topology::{addr, cluster_id, host_ip, identity, node_id},
+    volumes::SimulatedVolumes,
 };
 use axum::{Router, body::Body};
 use std::{
@@ -17,11 +18,12 @@ use std::{
 use swarm_manager::{
     api, ca,
     call::PeerAddr,
+    controllers::{self, HintSender},
     dispatcher::{Dispatcher, Timing},
     leader_client::LeaderClient,
     logs::Logs,
+    loops::Loops,
     peer::Peers,
-    planner_loop,
     raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
     server::{self, Handlers},
     store::{Leadership, Store},
@@ -32,6 +34,7 @@ use swarm_raftlog::{Keys, RaftLog};
 use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object};
 use swarm_types::{Actor, Availability, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
+use tokio::sync::watch;
 use tower::ServiceExt;
 
 const JOIN_RETRY: Duration = Duration::from_millis(500);
@@ -47,7 +50,6 @@ pub(crate) struct RunningManager {
 pub(crate) struct ManagerSetup {
     /// `None` follows the cluster spec.
     pub(crate) heartbeat_period: Option<Duration>,
-    pub(crate) has_autoscaler: bool,
     /// The first value of the setting. The API cannot change it, because the simulated cluster has no CA.
     pub(crate) host_access: Option<bool>,
     pub(crate) host_index: usize,
@@ -68,7 +70,7 @@ pub(crate) struct ManagerSetup {
     pub(crate) joined: Arc<Mutex<bool>>,
     /// Set once the manager was removed from Raft. Replaces the daemon's exit code.
     pub(crate) removed: Arc<Mutex<bool>>,
-    pub(crate) volumes: Option<Arc<dyn swarm_manager::volume_loop::VolumeCopier>>,
+    pub(crate) volumes: Arc<SimulatedVolumes>,
 }
 
 /// Runs until the process is killed.
@@ -109,10 +111,18 @@ pub(crate) async fn run(setup: ManagerSetup) {
         logs.clone(),
     );
     let docker_api = api::router(context.clone());
-    tokio::spawn(api::run_deployer(context.clone()));
-    if setup.has_autoscaler {
-        tokio::spawn(api::run_autoscaler(context.clone(), Arc::clone(&leader_client) as Arc<_>));
-    }
+    let controllers = controllers::Dependencies {
+        context: context.clone(),
+        dispatcher: dispatcher.clone(),
+        usage_link: Arc::clone(&leader_client) as Arc<_>,
+        copier: Arc::clone(&setup.volumes) as Arc<_>,
+        hint_sender: HintSender {
+            addresses_rx: watch::Sender::default().subscribe(),
+            certified_epoch: Arc::new(|| 0),
+            send: |_, _| Ok(()),
+        },
+        planner_metrics: Default::default(),
+    };
     let handlers = Handlers {
         raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
         ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
@@ -127,12 +137,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     };
     let router = server::router(&handlers);
     tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
-    tokio::spawn(swarm_manager::payload_loop::run(store.clone()));
-    tokio::spawn(planner_loop::run(store.clone(), planner_loop::PlannerMetrics::default()));
-    tokio::spawn(planner_loop::canary::run(store.clone(), |_, _| None));
-    if let Some(volumes) = setup.volumes.clone() {
-        tokio::spawn(swarm_manager::volume_loop::run(store.clone(), volumes, Default::default()));
-    }
+    controllers.start_controllers(&Loops::default(), &store);
     tokio::spawn(membership.run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
     *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });

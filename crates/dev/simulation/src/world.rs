@@ -13,6 +13,7 @@ mod rebalance;
 mod schedules;
 mod sidecars;
 mod volumes;
+mod whole_stack;
 
 use crate::{
     agent::{self, PersistedState},
@@ -66,8 +67,6 @@ const SLOW_DISKS_EVERY: u64 = 4;
 const SLOW_SYNC_MS: u64 = 500;
 /// In one of this many worlds the nodes have GPUs.
 const GPUS_EVERY: u64 = 167;
-/// One in this many worlds runs the autoscaler.
-const AUTOSCALER_EVERY: u64 = 101;
 
 /// Printed if the world hangs or panics.
 static LAST_EVENT: Mutex<String> = Mutex::new(String::new());
@@ -134,7 +133,8 @@ impl World {
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
         let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
-        hosts.iter_mut().for_each(|host| host.manager_setup.has_autoscaler = seed % AUTOSCALER_EVERY == 57);
+        let volumes = Arc::default();
+        hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Arc::clone(&volumes));
         let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
         hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
         hosts[0].manager_setup.initial_nodes = Some((1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect());
@@ -399,6 +399,7 @@ impl World {
             }
             host.agent_setup.engine.violation().map_or(Ok(()), Err)?;
         }
+        whole_stack::run_containers(self)?;
         self.oracle.violation().map_or(Ok(()), Err)
     }
 
@@ -428,10 +429,7 @@ impl World {
         Ok(())
     }
 
-    fn heal(&mut self) -> Result<(), String> {
-        self.record_event("all faults end".to_owned());
-        self.healed_at = Some(self.now);
-        self.intruder = None;
+    fn end_faults(&mut self) {
         self.net.heal_cuts();
         self.net.set_link_quality(0, 2);
         for host in &mut self.hosts {
@@ -441,6 +439,13 @@ impl World {
             host.agent_restart_at = host.agent_restart_at.map(|_| Duration::ZERO);
             host.manager_restart_at = host.manager_restart_at.map(|_| Duration::ZERO);
         }
+    }
+
+    fn heal(&mut self) -> Result<(), String> {
+        self.record_event("all faults end".to_owned());
+        self.healed_at = Some(self.now);
+        self.intruder = None;
+        self.end_faults();
         self.until(HEAL_TIMEOUT, "no leader", |w| w.running().iter().any(|r| r.store.leadership().borrow().is_own()))?;
         self.operator.heal.store(true, Ordering::Relaxed);
         let all_active = Arc::clone(&self.operator.all_active);
@@ -532,9 +537,8 @@ impl Host {
             running: Arc::default(),
             joined: Arc::default(),
             removed: Arc::default(),
-            has_autoscaler: false,
             host_access: None,
-            volumes: None,
+            volumes: Arc::default(),
         };
         let agent_setup = agent::AgentSetup {
             host_index,

@@ -77,6 +77,12 @@ fn a_moving_volume_is_never_written_on_two_nodes() {
 
 #[test]
 #[ignore = "needs an optimized build"]
+fn all_features_work_together() {
+    heal(6_000_000..6_000_008);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
 fn a_connected_majority_works_during_a_partition() {
     let output = simulate(&["--seeds", "8000000..8000036"]);
     assert!(output.status.success(), "{}", output_text(&output));

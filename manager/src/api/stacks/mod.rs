@@ -6,8 +6,8 @@
 
 pub(super) mod convert;
 pub(super) mod deploy;
-pub(super) mod deployer;
 pub(super) mod history;
 pub(super) mod plan;
 pub(super) mod staging;
+pub(super) mod step;
 mod writer;

@@ -3,7 +3,7 @@
 use super::{MessageReader, MessageWriter, STALL_TIMEOUT, VolumeStream, list_volumes, name_filters};
 use crate::{
     node_streams::NodeStreams,
-    volume_loop::{CopyError, CopyOrder, VolumeCopier},
+    volumes::{CopyError, CopyOrder, VolumeCopier},
 };
 use futures_util::{TryFutureExt as _, future::BoxFuture};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,8 +5,8 @@ mod sources;
 
 use super::{
     acme::schedule::{FailureKind, OrderFailure, record_failure, record_success},
-    certificate_loop::sign_changes,
     demand::{SecretIndex, routed_names},
+    issuer::sign_changes,
     plan::{CertificatePlan, PlanInput, plan_certificates},
     status::list_routes,
     *,

@@ -1,6 +1,7 @@
 //! Tests which source serves a name, and what the operator reads about it.
 
 use super::*;
+use crate::controllers::{certificates::Certificates, driver::drive};
 use std::time::UNIX_EPOCH;
 use swarm_pki::ServerCertificate;
 use swarm_types::{
@@ -114,7 +115,7 @@ async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
         let mut world = World::with_routes("wiki.internal");
         world.configure(|proxy| proxy.enabled = is_enabled);
         let (store, _log, _leadership_tx) = crate::store::testing::LocalLog::store(world.state.clone());
-        let running = tokio::spawn(certificate_loop::run(store.clone(), Arc::new(|_| Box::pin(async {}))));
+        let running = tokio::spawn(drive(store.clone(), |_| Certificates::new(Arc::new(|_| Box::pin(async {})))));
         assert!(tokio::time::timeout(HOUR, running).await.is_err());
         assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
     }

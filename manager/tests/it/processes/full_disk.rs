@@ -232,7 +232,7 @@ async fn tasks_of_a_removed_service_are_deleted_on_a_full_disk() {
         let free = nix::sys::statvfs::statvfs(&mount).map(|disk| disk.blocks_available() * disk.fragment_size()).unwrap();
         let ballast = File::create(mount.join("ballast")).unwrap();
         nix::fcntl::posix_fallocate(&ballast, 0, (free - (23 << 20)).try_into().unwrap()).unwrap();
-        until("the planner has no space", || manager.printed().contains("could not commit a plan").then_some(()));
+        until("the planner has no space", || manager.printed().contains("a pass of the leader has failed").then_some(()));
         assert_eq!(manager.request("DELETE", "/services/removed", None).0, 200);
         until("its task is gone", || (manager.request("GET", &format!("/tasks/{task}"), None).0 == 404).then_some(()));
     }

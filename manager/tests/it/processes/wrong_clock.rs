@@ -110,5 +110,5 @@ async fn the_planner_notices_a_forward_step_of_the_clock() {
     create("web");
     manager.set_clock(2 * HOUR);
     create("later");
-    until("the planner logs the step", || manager.printed().contains("the clock stepped forward").then_some(()));
+    until("the planner logs the step", || manager.printed().contains("the clock has stepped").then_some(()));
 }

@@ -1,6 +1,6 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
-use super::{CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, volumes};
+use super::{CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, volumes, whole_stack};
 use crate::{
     bug::Bug,
     client::{self, KEY_PREFIX, KEYS},
@@ -13,6 +13,8 @@ const CLOCK_SKEW_PERCENT: usize = 15;
 const DEPLOYMENT_EVERY: u64 = 11;
 /// In one of this many worlds the hosts are in distant sites.
 const SITES_EVERY: u64 = 7;
+/// One in this many worlds ends with an autoscaled service.
+const AUTOSCALER_EVERY: u64 = 101;
 /// One in this many worlds ends with a rebalance.
 const REBALANCE_EVERY: u64 = 101;
 /// One in this many worlds ends with a job on a schedule.
@@ -79,6 +81,10 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
         distance::draw_sites(world);
     }
     world.bootstrap()?;
+    if whole_stack::SEEDS.contains(&seed) {
+        whole_stack::check_all_features(world)?;
+        return check_histories(world);
+    }
     world.inject_faults()?;
     world.heal()?;
     if seed % sidecars::EVERY == 67 {
@@ -86,7 +92,7 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
     }
     if seed % DEPLOYMENT_EVERY == 3 {
         deployments::check_deployment(world)?;
-    } else if world.hosts[0].manager_setup.has_autoscaler {
+    } else if seed % AUTOSCALER_EVERY == 57 {
         autoscale::check_autoscaling(world)?;
     } else if seed % REBALANCE_EVERY == 73 {
         rebalance::check_rebalance(world)?;

@@ -1,21 +1,12 @@
 //! Moves a volume with two writers while faults strike.
-//!
-//! Each running container writes at every tick. It must find all earlier writes, so no two nodes ever write, and no copy is partial.
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{
     client, intruder,
     topology::{addr, node_id},
 };
-use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-    sync::{Arc, Mutex, MutexGuard, atomic::AtomicU64},
-    time::Duration,
-};
-use swarm_manager::volume_loop::{CopyError, CopyOrder, VolumeCopier};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 use swarm_types::{NodeId, volumes::MovePhase};
 
 pub(super) const SEEDS: Range<u64> = 7_000_000..8_000_000;
@@ -26,67 +17,10 @@ const MOVES: usize = 4;
 const FAULT_PERCENT: usize = 50;
 const FAULT_TIME: Duration = Duration::from_secs(8);
 
-#[derive(Default)]
-struct VolumeContents {
-    /// The number of writes in the volume of each node.
-    writes: BTreeMap<NodeId, u64>,
-    /// The newest attempt that each node has installed.
-    installed: BTreeMap<NodeId, u64>,
-    total_writes: u64,
-}
-
-/// The volumes of all hosts. Unlike an agent, it copies a volume that is in use.
-#[derive(Default)]
-struct SimulatedVolumes(Mutex<VolumeContents>);
-
-impl SimulatedVolumes {
-    fn contents(&self) -> MutexGuard<'_, VolumeContents> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-}
-
-async fn transfer() -> Result<(), CopyError> {
-    tokio::time::sleep(Duration::from_millis(rand::random_range(1..500))).await;
-    if rand::random_ratio(1, 5) { Err(CopyError::Interrupted("the stream broke".to_owned())) } else { Ok(()) }
-}
-
-impl VolumeCopier for SimulatedVolumes {
-    fn find<'a>(&'a self, _: NodeId, _: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
-        Box::pin(async { transfer().await.map(|()| Vec::new()) })
-    }
-
-    fn warm_copy<'a>(&'a self, _: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
-        Box::pin(transfer())
-    }
-
-    fn final_copy<'a>(&'a self, order: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
-        let writes = self.contents().writes[&order.source];
-        Box::pin(async move {
-            transfer().await?;
-            let mut contents = self.contents();
-            if contents.installed.get(&order.target) < Some(&order.attempt) {
-                contents.installed.insert(order.target, order.attempt);
-                contents.writes.insert(order.target, writes);
-            }
-            Ok(())
-        })
-    }
-
-    fn abort<'a>(&'a self, order: &'a CopyOrder) -> BoxFuture<'a, Result<(), CopyError>> {
-        let mut contents = self.contents();
-        if contents.installed.get(&order.target) == Some(&order.attempt) {
-            contents.writes.remove(&order.target);
-        }
-        Box::pin(transfer())
-    }
-}
-
 pub(super) fn check_moves(world: &mut World) -> Result<(), String> {
-    let volumes = Arc::new(SimulatedVolumes::default());
-    world.hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Some(Arc::clone(&volumes) as Arc<_>));
     world.boot_cluster()?;
     world.clients.start(async {});
-    let mut run = MoveRun { world, volumes, writers: 0, path: Vec::new() };
+    let mut run = MoveRun { world, writers: 0, path: Vec::new() };
     for name in WRITERS {
         let template = json!({
             "ContainerSpec": { "Image": "x", "Mounts": [{ "Type": "volume", "Source": VOLUME, "Target": "/data" }] },
@@ -101,7 +35,6 @@ pub(super) fn check_moves(world: &mut World) -> Result<(), String> {
 
 struct MoveRun<'w> {
     world: &'w mut World,
-    volumes: Arc<SimulatedVolumes>,
     writers: usize,
     /// The nodes on which the containers have written, in order.
     path: Vec<NodeId>,
@@ -183,16 +116,10 @@ impl MoveRun<'_> {
     }
 
     fn write(&mut self) -> Result<(), String> {
-        let VolumeContents { writes, total_writes, .. } = &mut *self.volumes.contents();
         self.writers = 0;
         for (index, host) in self.world.hosts.iter().enumerate() {
             for task in host.agent_setup.engine.running() {
-                let own = writes.entry(node_id(index)).or_default();
-                if own != total_writes {
-                    return Err(format!("task {task} on host {index} finds {own} of {total_writes} writes"));
-                }
-                *own += 1;
-                *total_writes += 1;
+                host.manager_setup.volumes.write(node_id(index), task)?;
                 self.writers += 1;
                 self.path.push(node_id(index));
             }

@@ -4,7 +4,10 @@ use super::{
     plans::{deploy_request, plan_of, request_of, settle},
     *,
 };
-use crate::{api::run_autoscaler, node_reports::UsageLink};
+use crate::{
+    controllers::{autoscaler::AutoscaleController, driver::drive},
+    node_reports::UsageLink,
+};
 use std::time::Duration;
 use swarm_planner::replicas;
 use swarm_protocol::usage::{NodeReport, RequestRates, UsageReport, UsageRequest};
@@ -44,8 +47,10 @@ fn autoscaled() -> Value {
 
 /// Runs the loop for some virtual time, and returns the count and the obstacle.
 async fn apply_load(world: &World, requests: u32) -> String {
-    let autoscaler = run_autoscaler(world.context.clone(), Arc::new(FakeProxies(requests)));
-    tokio::time::timeout(Duration::from_millis(3500), autoscaler).await.unwrap_err();
+    let new = |_: &_| AutoscaleController::new(world.context.autoscaling.clone(), Arc::new(FakeProxies(requests)));
+    // The statuses last as long as the controller.
+    let mut autoscaler = std::pin::pin!(drive(world.store.clone(), new));
+    tokio::time::timeout(Duration::from_millis(3500), &mut autoscaler).await.unwrap_err();
     let status = allowed(world.get("/swarm/services/shop_web/autoscale").await);
     format!("{} {}", status["Replicas"], status["Obstacle"].as_str().unwrap_or("free"))
 }

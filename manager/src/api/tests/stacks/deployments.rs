@@ -1,7 +1,10 @@
 //! Tests deployments, rollbacks and removals. No planner runs, so a service is ready only without replicas or with a task from the test.
 
 use super::*;
-use crate::api::stacks::deployer::advance_stack;
+use crate::{
+    api::advance_stack,
+    controllers::{deployer::Deployer, driver::drive},
+};
 use swarm_deploy::LeaderTime;
 use swarm_types::deploy::Outcome;
 
@@ -192,7 +195,8 @@ async fn a_removal_is_one_write_and_ends_the_deployment() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_finishes_a_deployment_and_deletes_a_stack_without_services() {
     let (world, deployer) = shop().await;
-    tokio::spawn(crate::api::run_deployer(world.context.clone()));
+    let context = world.context.clone();
+    tokio::spawn(drive(world.store.clone(), move |_| Deployer::new(context.clone())));
     let reaches = async |outcome| {
         let mut states = world.store.watch_state();
         let reached = states.wait_for(|state| state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome);

@@ -1,7 +1,7 @@
 //! Tests what a plan says, and what a manager reads when it converts a stack file.
 
 use super::*;
-use crate::api::stacks::deployer::advance_stack;
+use crate::api::advance_stack;
 use std::time::Duration;
 use swarm_deploy::LeaderTime;
 use swarm_planner::Planner;

@@ -20,7 +20,7 @@ impl MoveProgress {
         self.0.lock().expect("the lock is not poisoned").get(&id).map_or(0, |bytes| bytes.load(Ordering::Relaxed))
     }
 
-    pub(super) fn start(&self, state: &State, id: VolumeMoveId) -> Arc<AtomicU64> {
+    pub(crate) fn start(&self, state: &State, id: VolumeMoveId) -> Arc<AtomicU64> {
         let mut counters = self.0.lock().expect("the lock is not poisoned");
         counters.retain(|id, _| state.volumes().volume_move(*id).is_some());
         Arc::clone(counters.entry(id).or_default())

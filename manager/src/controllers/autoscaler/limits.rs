@@ -1,6 +1,6 @@
 //! Reduces an increase to what the stack's quota and the nodes allow. A task that fits nowhere would fail the next deployment.
 
-use crate::api::stack_policy;
+use crate::api::enforce_stack_policy;
 use std::sync::Arc;
 use swarm_access::{Denial, Principal, View};
 use swarm_planner::{preview_placement, scaled_service};
@@ -26,7 +26,7 @@ pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDe
         let shortfall = if to < decision.to { format!("; {} replicas do not fit", decision.to) } else { String::new() };
         let scaled = scaled_service(service, ScalingDecision { to, reason: format!("{}{shortfall}", decision.reason), ..*decision });
         let mut changes = vec![Change::update(Object::Service(Arc::new(scaled)))];
-        let guards = Vec::from_iter(stack_policy::enforce(&view, &mut changes, true)?);
+        let guards = Vec::from_iter(enforce_stack_policy(&view, &mut changes, true)?);
         Ok::<_, Denial>(Batch { by: Actor::Planner, guards, changes })
     };
     let mut count = decision.to;

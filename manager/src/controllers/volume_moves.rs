@@ -1,49 +1,71 @@
 //! Runs the two copy passes of each move, and cleans up after a failed one.
 
-use super::{CopyError, CopyOrder, MoveProgress, RETRY_DELAY, VolumeCopier};
-use crate::store::{ProposeError, Store};
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use super::driver::{Controller, LeaderTerm, PassResult};
+use crate::{
+    store::{ProposeError, Store},
+    volumes::{CopyError, CopyOrder, MoveProgress, VolumeCopier},
+};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 use swarm_planner::end_copy_pass;
-use swarm_state::{Batch, CopyState, State, VolumeMove};
+use swarm_state::{Batch, CopyState, Event, Key, State, VolumeMove};
 use swarm_types::{Actor, VolumeMoveId, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 
+/// The delay after a failed commit or an interrupted copy.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Covers an election or the restart of an agent. The move then fails.
 const INTERRUPTIONS_MAX: u32 = 30;
 /// The tasks are down during the last pass, so it is not repeated later than this after its first interruption.
 const FINAL_RETRY_PERIOD: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(store: &Store, copier: &dyn VolumeCopier, progress: &MoveProgress) {
-    let mut state_rx = store.watch_state();
-    let mut started = BTreeSet::new();
-    let mut drivers = FuturesUnordered::new();
-    loop {
-        let active: Vec<_> = state_rx.borrow_and_update().volumes().active_moves().map(|moving| moving.id).collect();
-        for id in active.into_iter().filter(|id| started.insert(*id)) {
-            drivers.push(MoveDriver { store, copier, id, copied_bytes: progress.start(&store.state(), id) }.run());
-        }
-        // Both are cancel-safe.
-        tokio::select! {
-            biased;
-            Some(id) = drivers.next() => drop(started.remove(&id)),
-            changed = state_rx.changed() => if changed.is_err() { return },
-        }
+pub(super) struct VolumeMoves {
+    copier: Arc<dyn VolumeCopier>,
+    progress: MoveProgress,
+    started: BTreeSet<VolumeMoveId>,
+    jobs: FuturesUnordered<BoxFuture<'static, VolumeMoveId>>,
+}
+
+impl VolumeMoves {
+    pub(super) fn new(copier: Arc<dyn VolumeCopier>, progress: MoveProgress) -> Self {
+        Self { copier, progress, started: BTreeSet::new(), jobs: FuturesUnordered::new() }
     }
 }
 
-struct MoveDriver<'a> {
-    store: &'a Store,
-    copier: &'a dyn VolumeCopier,
+impl Controller for VolumeMoves {
+    const NAME: &str = "moves of volumes";
+
+    fn wakes_on(&self, event: &Event) -> bool {
+        matches!(event.key, Key::VolumeMove(_))
+    }
+
+    async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
+        let state = term.store.state();
+        for id in state.volumes().active_moves().map(|moving| moving.id).filter(|id| self.started.insert(*id)) {
+            let copied_bytes = self.progress.start(&state, id);
+            self.jobs.push(MoveJob { store: term.store.clone(), copier: Arc::clone(&self.copier), id, copied_bytes }.run().boxed());
+        }
+        Ok(None)
+    }
+
+    async fn wait_for_job(&mut self) {
+        let Some(id) = self.jobs.next().await else { return std::future::pending().await };
+        self.started.remove(&id);
+    }
+}
+
+struct MoveJob {
+    store: Store,
+    copier: Arc<dyn VolumeCopier>,
     id: VolumeMoveId,
     copied_bytes: Arc<AtomicU64>,
 }
 
-impl MoveDriver<'_> {
+impl MoveJob {
     async fn run(self) -> VolumeMoveId {
         let mut state_rx = self.store.watch_state();
         while let Some(moving) = self.store.state().volumes().volume_move(self.id).cloned() {
@@ -84,7 +106,7 @@ impl MoveDriver<'_> {
         let mut interruptions = 0;
         let mut interrupted_at = None;
         for order in self.orders(moving) {
-            while let Err(error) = copy(self.copier, &order, &self.copied_bytes).await {
+            while let Err(error) = copy(&*self.copier, &order, &self.copied_bytes).await {
                 interruptions += 1;
                 let is_late = is_final && interrupted_at.get_or_insert_with(Instant::now).elapsed() > FINAL_RETRY_PERIOD;
                 if matches!(error, CopyError::Refused(_)) || interruptions > INTERRUPTIONS_MAX || is_late {

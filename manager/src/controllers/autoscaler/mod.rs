@@ -1,68 +1,74 @@
-//! Samples the autoscaled services and commits their counts while this manager leads. A steady load causes no write.
+//! Samples the autoscaled services and commits their counts. A steady load causes no write.
 
-use super::{
-    limits::{Limit, plan_scaling},
-    sampling::{INTERVAL_MIN, collect_sample},
-};
+mod limits;
+mod sampling;
+
+use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
-    api::Context,
-    blocking, epochs,
-    node_reports::UsageLink,
+    blocking,
+    node_reports::{AutoscaleStatuses, UsageLink},
     store::{ProposeError, Store},
 };
+use limits::{Limit, plan_scaling};
+use sampling::collect_sample;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_planner::{Autoscaler, UsageSample};
-use swarm_state::{Service, State};
+use swarm_state::{Event, Key, Service, State};
 use swarm_types::{
     ServiceId, Version,
     autoscale::{AutoscalePolicy, AutoscaleStatus, ScalingDecision},
 };
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 /// A limited increase is tried again after this many samples, because each attempt reads all tasks of the cluster.
 const RETRY_SAMPLES: u32 = 10;
 
-/// Runs until Raft stops.
-pub async fn run_autoscaler(context: Context, link: Arc<dyn UsageLink>) {
-    let mut leadership = context.store.leadership();
-    while let Ok(term) = leadership.wait_for(|current| current.is_own()).await.map(|current| current.clone()) {
-        // A cancelled proposal may still commit. The version of its service keeps that safe.
-        tokio::select! {
-            biased;
-            _ = leadership.wait_for(|current| *current != term) => context.autoscaling.replace(BTreeMap::new()),
-            () = scale_while_leader(&context, &*link) => return,
-        }
+pub(crate) struct AutoscaleController {
+    statuses: AutoscaleStatuses,
+    link: Arc<dyn UsageLink>,
+    scalers: BTreeMap<ServiceId, ServiceScaler>,
+}
+
+impl AutoscaleController {
+    pub(crate) fn new(statuses: AutoscaleStatuses, link: Arc<dyn UsageLink>) -> Self {
+        Self { statuses, link, scalers: BTreeMap::new() }
     }
 }
 
-async fn scale_while_leader(Context { store, autoscaling, .. }: &Context, link: &dyn UsageLink) {
-    let mut states = store.watch_state();
-    let mut scalers = BTreeMap::<ServiceId, ServiceScaler>::new();
-    let leader_since = Instant::now();
-    loop {
+impl Controller for AutoscaleController {
+    const NAME: &str = "autoscaler";
+    /// A pass reads the labels of all services.
+    const PAUSE: Duration = Duration::from_millis(500);
+
+    /// The samples of a running autoscaler keep their interval.
+    fn wakes_on(&self, event: &Event) -> bool {
+        self.scalers.is_empty() && matches!(event.key, Key::Service(_))
+    }
+
+    async fn pass(&mut self, LeaderTerm { store, started_at, .. }: &LeaderTerm) -> PassResult {
         let started = Instant::now();
-        scalers = autoscaled_services(&store.state()).map(|id| (id, scalers.remove(&id).unwrap_or_default())).collect();
+        let state = store.state();
+        let services = state.services().filter(|service| AutoscalePolicy::of(&service.current.spec).is_some());
+        self.scalers = services.map(|service| (service.id, self.scalers.remove(&service.id).unwrap_or_default())).collect();
         let mut statuses = BTreeMap::new();
-        if scalers.is_empty() {
-            autoscaling.replace(statuses);
-            sleep(INTERVAL_MIN).await;
-            if states.changed().await.is_err() {
-                return;
+        let mut next_pass_in = None;
+        if !self.scalers.is_empty() {
+            let sample = collect_sample(state, &*self.link).await;
+            for (id, scaler) in &mut self.scalers {
+                statuses.extend(scaler.run_pass(store, *id, &sample, started - *started_at).await.map(|status| (*id, status)));
             }
-            continue;
+            next_pass_in = Some(sample.interval.saturating_sub(started.elapsed()));
         }
-        let sample = collect_sample(store.state(), link).await;
-        for (id, scaler) in &mut scalers {
-            statuses.extend(scaler.run_pass(store, *id, &sample, started - leader_since).await.map(|status| (*id, status)));
-        }
-        autoscaling.replace(statuses);
-        sleep_until(started + sample.interval).await;
+        self.statuses.replace(statuses);
+        Ok(next_pass_in)
     }
 }
 
-fn autoscaled_services(state: &State) -> impl Iterator<Item = ServiceId> {
-    let may_write = epochs::superseded(state).is_none();
-    state.services().filter(move |service| may_write && AutoscalePolicy::of(&service.current.spec).is_some()).map(|service| service.id)
+/// Only the leader knows the statuses.
+impl Drop for AutoscaleController {
+    fn drop(&mut self) {
+        self.statuses.replace(BTreeMap::new());
+    }
 }
 
 #[derive(Default)]

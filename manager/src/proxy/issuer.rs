@@ -1,4 +1,4 @@
-//! Obtains the certificates while this manager leads and the proxy is on: snapshot, plan, commit, start jobs, wait.
+//! Commits the plans for the certificates, and runs their orders and checks as jobs.
 
 use super::{
     acme::{
@@ -13,7 +13,7 @@ use super::{
     served::affects_certificates,
     writes::to_stored,
 };
-use crate::store::{Committed, ProposeError, Store};
+use crate::store::{ProposeError, Store};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -23,50 +23,21 @@ use swarm_pki::{IssueError, ServerCertificate};
 use swarm_routing::has_routing_labels;
 use swarm_state::{Change, Cluster, Event, Key, Object, State, Table};
 use swarm_types::{AcmeSpec, Actor, ProxySpec, Timestamp};
-use tokio::{sync::broadcast, task::JoinSet, time::Instant};
+use tokio::{task::JoinSet, time::Instant};
 
 /// Bounds the effect of a step of the wall clock.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Merges the wake-ups of a deployment or of many jobs.
-const PASS_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// The delay after a failed commit, for example with a full disk.
+/// The delay after a conflict, and after an order that could not store its progress.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Further checks wait for the end of one.
 const RUNNING_CHECKS_MAX: usize = 4;
 /// The name in the certificate for unknown names. No host can have it.
 const FALLBACK_NAME: &str = "swarm-proxy.invalid";
 
-/// Runs until the store stops. A change of the leader or of the ACME settings drops all jobs.
-pub(crate) async fn run(store: Store, wait_for_proxies: ProxyBarrier) {
-    let mut leadership_rx = store.leadership();
-    let mut cluster_rx = store.watch_cluster();
-    loop {
-        let leadership = leadership_rx.borrow().clone();
-        let settings = active_settings(cluster_rx.borrow().as_deref()).cloned();
-        let work = async {
-            let Some(settings) = settings.clone().filter(|_| leadership.is_own()) else { return std::future::pending().await };
-            let client = Arc::new(AcmeClient::new(store.clone(), settings.clone(), Arc::clone(&wait_for_proxies)));
-            CertificateLoop { store: &store, settings, client, inputs: CachedInputs::default(), jobs: Jobs::default() }.run().await;
-        };
-        let is_open = tokio::select! {
-            changed = leadership_rx.wait_for(|new| *new != leadership) => changed.is_ok(),
-            changed = cluster_rx.wait_for(|new| active_settings(new.as_deref()) != settings.as_ref()) => changed.is_ok(),
-            () = work => false,
-        };
-        if !is_open {
-            return;
-        }
-    }
-}
-
-fn active_settings(cluster: Option<&Cluster>) -> Option<&AcmeSpec> {
-    let proxy = cluster.filter(|cluster| cluster.superseded_by.is_none())?.api.spec.proxy.as_deref()?;
-    proxy.enabled.then_some(&proxy.acme)
-}
-
-struct CertificateLoop<'a> {
-    store: &'a Store,
-    settings: AcmeSpec,
+/// Dropping it ends all jobs.
+pub(crate) struct Issuer {
+    store: Store,
+    pub(crate) settings: AcmeSpec,
     client: Arc<AcmeClient>,
     inputs: CachedInputs,
     jobs: Jobs,
@@ -107,38 +78,38 @@ struct Jobs {
     next_checks: BTreeMap<CheckKey, Option<Instant>>,
 }
 
-impl CertificateLoop<'_> {
-    async fn run(mut self) {
-        loop {
-            // The subscription precedes the snapshot, so no change falls between.
-            let commits_rx = self.store.subscribe();
-            let pause = match self.run_pass().await {
-                Ok(pause) => pause,
-                Err(AcmeError::Store(ProposeError::Conflict(_))) => RETRY_DELAY,
-                Err(error) => {
-                    tracing::warn!(error = crate::chain(&error), "could not update the certificates of the routes");
-                    RETRY_DELAY
-                }
-            };
-            tokio::time::sleep(PASS_INTERVAL_MIN).await;
-            tokio::select! {
-                () = wait_for_relevant_commit(commits_rx) => {}
-                () = tokio::time::sleep(pause) => {}
-                Some(ended) = self.jobs.orders.join_next() => {
-                    self.jobs.ordering_names.remove(&ended.expect("an order does not panic"));
-                }
-                Some(ended) = self.jobs.checks.join_next() => {
-                    let (key, delay) = ended.expect("a check does not panic");
-                    self.jobs.next_checks.insert(key, Some(Instant::now() + delay));
-                }
+impl Issuer {
+    pub(crate) fn new(store: Store, settings: AcmeSpec, wait_for_proxies: ProxyBarrier) -> Self {
+        let client = Arc::new(AcmeClient::new(store.clone(), settings.clone(), wait_for_proxies));
+        Self { store, settings, client, inputs: CachedInputs::default(), jobs: Jobs::default() }
+    }
+
+    /// Returns when an order or a check has ended. It is cancel-safe.
+    pub(crate) async fn wait_for_job(&mut self) {
+        tokio::select! {
+            Some(ended) = self.jobs.orders.join_next() => {
+                self.jobs.ordering_names.remove(&ended.expect("an order does not panic"));
             }
+            Some(ended) = self.jobs.checks.join_next() => {
+                let (key, delay) = ended.expect("a check does not panic");
+                self.jobs.next_checks.insert(key, Some(Instant::now() + delay));
+            }
+            else => std::future::pending().await,
         }
     }
 
     /// Returns the time until the next pass.
-    async fn run_pass(&mut self) -> Result<Duration, AcmeError> {
+    pub(crate) async fn run_pass(&mut self) -> Result<Duration, impl std::error::Error + Send + Sync + use<>> {
+        match self.plan_and_commit().await {
+            // The conflicting change may be one that causes no pass.
+            Err(AcmeError::Store(ProposeError::Conflict(_))) => Ok(RETRY_DELAY),
+            result => result,
+        }
+    }
+
+    async fn plan_and_commit(&mut self) -> Result<Duration, AcmeError> {
         let state = self.store.state();
-        // With other settings, the caller is about to drop this loop.
+        // With other settings, the caller is about to drop this issuer.
         let Some((cluster, proxy)) = state.cluster().zip(state.proxy().filter(|proxy| proxy.acme == self.settings)) else {
             return Ok(IDLE_MAX);
         };
@@ -212,12 +183,8 @@ pub(super) fn sign_changes(cluster: &Cluster, plan: &CertificatePlan, now: Times
     Ok(changes)
 }
 
-/// Also returns if the receiver has missed commits.
-async fn wait_for_relevant_commit(mut commits_rx: broadcast::Receiver<Arc<Committed>>) {
-    while commits_rx.recv().await.is_ok_and(|commit| !commit.replaced && !commit.events.iter().any(is_relevant)) {}
-}
-
-fn is_relevant(event: &Event) -> bool {
+/// Whether the change may need another certificate.
+pub(crate) fn needs_pass(event: &Event) -> bool {
     let mut services = event.old.iter().chain(&event.new).filter_map(Object::as_service);
     matches!(event.key, Key::Cluster | Key::Node(_))
         || affects_certificates(event)

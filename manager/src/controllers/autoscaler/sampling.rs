@@ -11,7 +11,7 @@ use swarm_types::{
     autoscale::{AutoscalePolicy, Metric},
 };
 
-pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The interval grows with the reports and with their tasks and routes, so that they take a few percent of a core at any size.
 const INTERVAL_PER_NODE: Duration = Duration::from_millis(3);
 const INTERVAL_PER_ENTRY: Duration = Duration::from_micros(100);

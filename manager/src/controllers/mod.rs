@@ -1,0 +1,68 @@
+//! Does the work of the leader. Each controller commits the decisions of a pure crate, and `driver.rs` runs them all.
+//!
+//! The daemon and the simulation start the same list. The Raft membership and the dispatcher have their own loops, because they must also
+//! work in a cluster that a newer epoch has replaced.
+
+pub(crate) mod driver;
+
+pub(crate) mod autoscaler;
+mod canaries;
+pub(crate) mod certificates;
+pub(crate) mod deployer;
+mod hints;
+mod payloads;
+mod planner;
+mod root_rotation;
+mod volume_moves;
+mod volume_records;
+
+pub use hints::HintSender;
+pub use planner::PlannerMetrics;
+
+use crate::{api::Context, dispatcher::Dispatcher, loops::Loops, node_reports::UsageLink, store::Store, volumes::VolumeCopier};
+use driver::{Controller, LeaderTerm, drive};
+use futures_util::FutureExt as _;
+use std::sync::Arc;
+
+/// What the controllers need besides the store.
+#[derive(Clone)]
+pub struct Dependencies {
+    pub context: Context,
+    pub dispatcher: Dispatcher,
+    pub usage_link: Arc<dyn UsageLink>,
+    pub copier: Arc<dyn VolumeCopier>,
+    pub hint_sender: HintSender,
+    pub planner_metrics: PlannerMetrics,
+}
+
+impl Dependencies {
+    pub fn start_controllers(&self, loops: &Loops, store: &Store) {
+        let start = Starter { dependencies: self, loops, store };
+        start.run(|it, term| planner::PlannerController::new(term, it.planner_metrics.clone()));
+        start.run(|it, _| canaries::Canaries::new(it.context.usage.clone()));
+        start.run(|_, _| payloads::Payloads);
+        start.run(|it, _| deployer::Deployer::new(it.context.clone()));
+        start.run(|it, _| autoscaler::AutoscaleController::new(it.context.autoscaling.clone(), Arc::clone(&it.usage_link)));
+        start.run(|it, _| volume_moves::VolumeMoves::new(Arc::clone(&it.copier), it.context.move_progress.clone()));
+        start.run(|it, _| volume_records::VolumeRecords::new(Arc::clone(&it.copier)));
+        start.run(|it, _| {
+            let dispatcher = it.dispatcher.clone();
+            certificates::Certificates::new(Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()))
+        });
+        start.run(|_, _| root_rotation::RootRotation);
+        start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
+    }
+}
+
+struct Starter<'a> {
+    dependencies: &'a Dependencies,
+    loops: &'a Loops,
+    store: &'a Store,
+}
+
+impl Starter<'_> {
+    fn run<C: Controller>(&self, new_controller: fn(&Dependencies, &LeaderTerm) -> C) {
+        let dependencies = self.dependencies.clone();
+        self.loops.spawn(C::NAME, drive(self.store.clone(), move |term| new_controller(&dependencies, term)));
+    }
+}

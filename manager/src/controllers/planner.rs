@@ -1,0 +1,169 @@
+//! Commits the passes of the planner, and keeps its cache current.
+
+use super::driver::{Controller, LeaderTerm, PassResult};
+use crate::store::{Committed, ProposeError, Store};
+use std::{collections::BTreeMap, time::Duration};
+use swarm_metrics::{Counter, Histogram, duration_histogram};
+use swarm_planner::{Planner, is_restart};
+use swarm_state::{Batch, Event, Object, State};
+use swarm_types::{Actor, ServiceId, Timestamp};
+use tokio::{sync::watch, time::Instant};
+
+/// The delay between two attempts to commit an empty batch.
+const BARRIER_RETRY: Duration = Duration::from_millis(200);
+/// The time between two plans that the disk has no space for.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+/// After this many consecutive conflicts a pass counts as failed, so that an invalid plan cannot fill the log.
+const CONFLICTS_MAX: u32 = 5;
+
+/// Clones share their values.
+#[derive(Clone)]
+pub struct PlannerMetrics {
+    pub(crate) pass_durations: Histogram,
+    pub(crate) failed_commits: Counter,
+    /// The restarts since this manager became the leader.
+    pub(crate) restarts: watch::Sender<BTreeMap<ServiceId, u64>>,
+}
+
+impl Default for PlannerMetrics {
+    fn default() -> Self {
+        let pass_durations = duration_histogram(Duration::from_millis(1));
+        Self { pass_durations, failed_commits: Counter::default(), restarts: watch::Sender::default() }
+    }
+}
+
+impl PlannerMetrics {
+    fn count_restarts(&self, events: &[Event]) {
+        for event in events {
+            match (&event.old, &event.new) {
+                (Some(Object::Task(old)), Some(Object::Task(new))) if is_restart(old, new) => {
+                    let Some(service) = new.service_id else { continue };
+                    self.restarts.send_modify(|restarts| *restarts.entry(service).or_default() += 1);
+                }
+                (Some(Object::Service(removed)), None) => self.restarts.send_modify(|restarts| {
+                    restarts.remove(&removed.id);
+                }),
+                _ => {}
+            }
+        }
+    }
+}
+
+pub(super) struct PlannerController {
+    metrics: PlannerMetrics,
+    planner: Planner,
+    /// The state that the cache reflects.
+    state: State,
+    leader_since: Timestamp,
+    needs_barrier: bool,
+    is_disk_full: bool,
+    conflicts: u32,
+}
+
+impl PlannerController {
+    pub(super) fn new(term: &LeaderTerm, metrics: PlannerMetrics) -> Self {
+        tracing::info!("planning");
+        metrics.restarts.send_modify(BTreeMap::clear);
+        let state = term.store.state();
+        let planner = Planner::new(&state).leading_since(term.since);
+        Self { metrics, planner, state, leader_since: term.since, needs_barrier: term.is_resumed, is_disk_full: false, conflicts: 0 }
+    }
+
+    fn rebuild_cache(&mut self) {
+        self.planner = Planner::new(&self.state).leading_since(self.leader_since);
+    }
+}
+
+impl Controller for PlannerController {
+    const NAME: &str = "planner";
+
+    fn wakes_on(&self, _: &Event) -> bool {
+        true
+    }
+
+    fn observe(&mut self, commit: &Committed) -> bool {
+        // The first state was read after the subscription, and may include the entry.
+        if commit.index > self.state.applied() {
+            self.state = commit.state.clone();
+            if commit.replaced {
+                self.rebuild_cache();
+            } else {
+                self.metrics.count_restarts(&commit.events);
+                self.planner.observe(&commit.events, &commit.state);
+            }
+        }
+        true
+    }
+
+    async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
+        if std::mem::take(&mut self.needs_barrier) {
+            commit_barrier(&term.store).await;
+            return Ok(Some(Duration::ZERO));
+        }
+        if std::mem::replace(&mut self.leader_since, term.since) != term.since {
+            self.rebuild_cache();
+        }
+        let started_at = Instant::now();
+        // A full disk accepts only removals. The following pass tries the full plan again.
+        let only_removes = std::mem::take(&mut self.is_disk_full);
+        let plan_changes = if only_removes { Planner::plan_removals } else { Planner::plan };
+        let plan = plan_changes(&mut self.planner, &self.state, crate::now(), &mut rand::random::<[u8; 16]>);
+        self.metrics.pass_durations.observe(started_at.elapsed().as_secs_f64());
+        let result = if plan.changes.is_empty() { Ok(()) } else { term.store.propose_in_parts(Actor::Planner, plan.changes).await };
+        let Err(error) = result else {
+            self.conflicts = 0;
+            return Ok(if only_removes { Some(DISK_FULL_RETRY) } else { plan.next_pass_in });
+        };
+        self.metrics.failed_commits.inc();
+        match &error {
+            // The conflicting change is among the queued entries, and the slots of the plan are still dirty.
+            ProposeError::Conflict(conflict) if self.conflicts < CONFLICTS_MAX => {
+                tracing::debug!(%conflict, "the plan conflicted with another write");
+                self.conflicts += 1;
+                return Ok(Some(Duration::ZERO));
+            }
+            ProposeError::Conflict(_) => {}
+            ProposeError::DiskFull(_) => self.is_disk_full = true,
+            _ => commit_barrier(&term.store).await,
+        }
+        self.planner.invalidate();
+        Err(error.into())
+    }
+}
+
+/// Waits until the outcome of earlier proposals is known, by committing an empty batch after them. A failed proposal may still commit, and
+/// a plan that ignored it would create the same tasks twice.
+async fn commit_barrier(store: &Store) {
+    loop {
+        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![] }).await {
+            Ok(_) | Err(ProposeError::Conflict(_)) => return,
+            Err(error) => tracing::debug!(%error, "could not commit an empty batch; retrying"),
+        }
+        tokio::time::sleep(BARRIER_RETRY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        controllers::driver::drive,
+        store::{Leadership, testing::LocalLog},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
+        let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
+        tokio::spawn(drive(store.clone(), |term| PlannerController::new(term, PlannerMetrics::default())));
+        for (next, empty_batches) in [
+            (Leadership::Local { term: 1 }, 0),
+            (Leadership::None, 0),
+            (Leadership::Local { term: 1 }, 1),
+            (Leadership::Local { term: 2 }, 1),
+        ] {
+            leadership.send_replace(next);
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            assert_eq!(store.state().applied(), empty_batches);
+        }
+    }
+}

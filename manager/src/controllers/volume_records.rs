@@ -1,0 +1,78 @@
+//! Asks the nodes for the volumes that sticky tasks wait for, and deletes surplus records.
+
+use super::driver::{Controller, LeaderTerm, PassResult};
+use crate::{
+    store::Store,
+    volumes::{CopyError, VolumeCopier},
+};
+use futures_util::{StreamExt as _, stream};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_planner::{awaits_volume_search, prune_volume_records, record_search, volumes_to_search};
+use swarm_state::{Event, Object};
+use swarm_types::{Actor, NodeId, NodeState};
+use tokio::time::{Instant, sleep, timeout};
+
+const CONCURRENT_NODES_MAX: usize = 64;
+/// A node that is silent for this long counts as one without the volumes. Otherwise one worker could block every new volume.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+/// The delay after an interrupted request.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct VolumeRecords {
+    copier: Arc<dyn VolumeCopier>,
+    pruned_at: Instant,
+}
+
+impl VolumeRecords {
+    pub(super) fn new(copier: Arc<dyn VolumeCopier>) -> Self {
+        Self { copier, pruned_at: Instant::now() }
+    }
+}
+
+impl Controller for VolumeRecords {
+    const NAME: &str = "records of volumes";
+
+    fn wakes_on(&self, event: &Event) -> bool {
+        event.new.as_ref().and_then(Object::as_task).is_some_and(|task| awaits_volume_search(task))
+    }
+
+    async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
+        if self.pruned_at.elapsed() >= PRUNE_INTERVAL {
+            self.pruned_at = Instant::now();
+            let changes = prune_volume_records(&store.state());
+            if !changes.is_empty() {
+                store.propose_in_parts(Actor::Planner, changes).await?;
+            }
+        }
+        let names = volumes_to_search(&store.state());
+        if names.is_empty() {
+            return Ok(Some(PRUNE_INTERVAL.saturating_sub(self.pruned_at.elapsed())));
+        }
+        let reports = search_nodes(store, &*self.copier, &names).await;
+        let changes = record_search(&store.state(), &names, &reports, crate::now());
+        store.propose_in_parts(Actor::Planner, changes).await?;
+        Ok(Some(Duration::ZERO))
+    }
+}
+
+async fn search_nodes(store: &Store, copier: &dyn VolumeCopier, names: &[String]) -> BTreeMap<NodeId, Vec<String>> {
+    let nodes: Vec<NodeId> = store.state().nodes().map(|node| node.id()).collect();
+    let requests = stream::iter(nodes).map(|node| async move {
+        let result = timeout(NODE_TIMEOUT, ask_node(store, copier, node, names)).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        let result = result.inspect_err(|error| tracing::warn!(%node, ?names, error, "could not search a node for new volumes"));
+        (node, result.unwrap_or_default())
+    });
+    requests.buffer_unordered(CONCURRENT_NODES_MAX).collect().await
+}
+
+async fn ask_node(store: &Store, copier: &dyn VolumeCopier, node: NodeId, names: &[String]) -> Result<Vec<String>, String> {
+    while store.state().node(node).is_some_and(|node| node.api.status.state != NodeState::Down) {
+        match copier.find(node, names).await {
+            Err(CopyError::Interrupted(error)) => tracing::debug!(%node, error, "a search for volumes was interrupted"),
+            result => return result.map_err(|error| error.to_string()),
+        }
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(Vec::new())
+}

@@ -1,0 +1,8 @@
+//! Declares what the leader needs from the nodes to find and to move volumes, and counts that work. `controllers/` drives it.
+
+mod copier;
+mod monitoring;
+
+pub use copier::{CopyError, CopyOrder, VolumeCopier};
+pub use monitoring::MoveProgress;
+pub(crate) use monitoring::add_volume_metrics;
