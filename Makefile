@@ -1,5 +1,5 @@
 # Every recipe is one line; the logic is in scripts/ and in crates/dev/xtask.
-.PHONY: help setup build unit smoke test test-long sim bench chaos fuzz demo demo-down man check fix
+.PHONY: help setup build unit smoke test test-long sim bench chaos fuzz demo demo-down web-dev man check fix
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
@@ -39,6 +39,9 @@ demo: ## Start three managers and an example on this machine, and print a login 
 
 demo-down: ## Remove everything that `make demo` started
 	@sh examples/demo/down.sh
+
+web-dev: ## Serve the sources of the web UI with hot reload, for the cluster of `make demo`
+	@sh scripts/setup.sh web && sh scripts/web.sh dev
 
 man: ## Write manual pages to target/man and completions to target/completions
 	@sh scripts/setup.sh && sh scripts/man.sh

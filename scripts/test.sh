@@ -36,6 +36,7 @@ run_test() {
 	step "download tools and build images" download &
 	downloads=$!
 	step "build the web UI" sh scripts/web.sh
+	[ "${ONLY:-}" ] || step "test the web UI" sh scripts/web.sh test
 	# A test runs `cargo metadata`, which must download nothing as root.
 	cargo fetch --locked
 	if [ "${ONLY:-}" ]; then

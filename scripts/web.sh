@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the web UI into web/dist, from where the manager embeds it. usage: web.sh [build|check|fix]
+# Builds the web UI into web/dist, from where the manager embeds it. usage: web.sh [build|dev|test|check|fix]
 set -eu
 cd "$(dirname "$0")/../web"
 task=${1:-build}

@@ -1,5 +1,6 @@
 import { svelte } from "@sveltejs/vite-plugin-svelte";
 import { readdirSync, readFileSync } from "node:fs";
+import { Agent } from "node:https";
 import { defineConfig } from "vite";
 
 /** The licenses of the bundled packages require their notices in every copy. */
@@ -17,9 +18,29 @@ const licenses = {
   },
 };
 
+const DEMO = `https://swarm.localhost:${process.env.SWARM_DEMO_PORT ?? 8443}`;
+
+/** The manager accepts only its own origin. The request of any other page keeps its origin, so the manager still rejects it. */
+function replaceOwnOrigin(forwarded, { headers }) {
+  if (headers.origin === `http://${headers.host}`) forwarded.setHeader("origin", DEMO);
+}
+
+/** `make web-dev` passes everything outside of the UI to `make demo`, which signs its own certificate. */
+const demoProxy = {
+  target: DEMO,
+  changeOrigin: true,
+  secure: false,
+  ws: true,
+  // The resolver of the system may not know the names under `localhost`.
+  agent: new Agent({ autoSelectFamily: false, lookup: (_name, _options, done) => done(null, "127.0.0.1", 4) }),
+  configure: (proxy) => proxy.on("proxyReq", replaceOwnOrigin).on("proxyReqWs", replaceOwnOrigin),
+};
+
 export default defineConfig({
   base: "/ui/",
   plugins: [svelte(), licenses],
+  server: { proxy: { "^/(?!ui/|$)": demoProxy } },
+  test: { include: ["src/**/*.test.ts"], unstubGlobals: true },
   build: {
     target: "es2022",
     // The content security policy allows no `data:` URL.

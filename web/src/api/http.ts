@@ -54,5 +54,5 @@ function keepLargeInteger(_key: string, value: unknown, context?: { source: stri
 
 export function openSocket(path: string): WebSocket {
   const key = localStorage.getItem(SESSION_KEY_ITEM);
-  return new WebSocket(`wss://${location.host}${path}`, key ? ["swarm", `key.${key}`] : ["swarm"]);
+  return new WebSocket(`${location.origin.replace("http", "ws")}${path}`, key ? ["swarm", `key.${key}`] : ["swarm"]);
 }

@@ -5,8 +5,8 @@ export function applyPatch(document: unknown, { op, path, value }: PatchOperatio
   const apply = (parent: unknown, [key, ...rest]: string[]): unknown => {
     if (Array.isArray(parent)) {
       const index = key === "-" ? parent.length : Number(key);
-      if (rest.length) return parent.with(index, apply(parent[index], rest));
-      return op === "remove" ? parent.toSpliced(index, 1) : parent.toSpliced(index, op === "add" ? 0 : 1, value);
+      const items = rest.length ? [apply(parent[index], rest)] : op === "remove" ? [] : [value];
+      return [...parent.slice(0, index), ...items, ...parent.slice(op === "add" && !rest.length ? index : index + 1)];
     }
     const object = parent as Record<string, unknown>;
     // A computed key is always an own property, whatever a label is called.
