@@ -74,7 +74,7 @@ enum RootCommand {
     /// Print a link that logs a browser in to the web UI
     #[command(override_usage = "[OPTIONS]", after_help = ui::EXAMPLES)]
     Ui(UiArgs),
-    /// Manage the volumes of this host
+    /// Manage the volumes of all nodes
     #[command(subcommand, override_usage = "COMMAND")]
     Volume(VolumeCommand),
     /// Return low-level information on objects of any type

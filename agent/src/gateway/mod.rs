@@ -8,6 +8,10 @@
 //! - Each request to dockerd uses a new connection. A connection to the manager is reused only after a complete response.
 //! - Every response has the headers that Docker clients evaluate.
 //! - The listener names the caller, never the client. The manager receives the caller with each request of the Engine API.
+//! - On the cluster socket, load never chooses between two copies of a path or a volume, because one of them may be empty.
+//! - Only the host's socket passes an unknown path to dockerd. The gateway enforces no action, because all its clients equal root. The
+//!   manager's API port checks the rights of users.
+//! - A stream from a manager gets only the rows of `Socket::NodeStream`, so a request cannot loop between managers.
 
 mod backends;
 mod cluster;

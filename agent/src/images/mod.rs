@@ -8,6 +8,8 @@
 //!   trust its source (`ImageConfig::verify`).
 //! - An image gets the agent's tag only after the engine has loaded it completely. The operator's tags never move.
 //! - Temporary files have no names, so a crash leaves none behind.
+//! - The digest of its config names an image between nodes, because the ids differ between the engines' stores.
+//! - The state lists neither images nor standalone containers. The nodes are asked, because the operator changes both directly.
 
 mod archive;
 mod build;

@@ -14,6 +14,8 @@
 //! - Nothing changes before the first config arrives, so starting the agent does not disturb traffic.
 //! - The agent's kernel objects carry a prefix derived from its state directory, so several agents can share a host.
 //! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the agent is down.
+//! - The network driver never calls dockerd, because dockerd waits for the driver and the two would deadlock.
+//! - Beside Docker's swarm that copy has a longer name, because Docker's workers create their own overlays on demand.
 
 mod attachments;
 mod avoidance;

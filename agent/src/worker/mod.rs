@@ -10,6 +10,11 @@
 //! - A task starts only after those containers, and the stopping tasks of its slot, have stopped.
 //! - Each container gets its stop signal and its grace period before its removal.
 //! - Secrets, configs and registry credentials stay in memory.
+//! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends it requests. Its stop signal then waits,
+//!   for one grace period at most, until conntrack shows no connection from a proxy (`worker/request_drain.rs`).
+//! - A primary becomes ready, running and shut down only after its sidecars (`worker/sidecars.rs`), so updates, drains and moves wait for
+//!   all of them.
+//! - A reload marks its signal as due before it writes the files (`worker/actor/reload.rs`), so a crash loses no signal.
 //!
 //! The worker never restarts a task. The managers replace it.
 

@@ -4,6 +4,9 @@
 //! - A credential only names a user. The state decides the rights on each request.
 //! - An object of another stack is absent from a [`View`], so no list, lookup or error reveals it.
 //! - Admission names every field of a spec, so a new field does not compile until it has a rule.
+//! - The session of a browser lasts only while its issuer could request it again, so it gains neither time nor rights.
+//! - A write that grows under a quota renews the stack's policy in its own batch, so two writers cannot pass together.
+//! - A deployer changes or enters a primary or a sidecar only while all of them stay within the grants, because they share namespaces.
 //!
 //! The crate has no clock, randomness or I/O.
 

@@ -5,7 +5,10 @@
 //! provides all access to files and environment variables.
 //!
 //! A file that `docker stack deploy` accepts yields the same tasks here, so that both clients can deploy it in turn. An option that Docker
-//! ignores is therefore ignored here too, even if services support it. `depends_on` is the exception: it changes only the order.
+//! ignores is therefore ignored here too, even if services support it. The exceptions are `depends_on`, `build`, the keys of sidecars,
+//! and the keys that host access allows.
+//!
+//! On a manager the crate reads only the request (`upload/`). Each step that can multiply its input first pays from a budget.
 
 mod budget;
 mod decode;

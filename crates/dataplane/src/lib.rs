@@ -12,6 +12,13 @@
 //! - Only devices, tables and namespaces with the agent's [`Prefix`] are changed. The routing mesh is the exception: it enables
 //!   `ip_forward`, adds rules to iptables (`firewall`), and adds a routing table with two policy rules.
 //! - No route of the host is replaced or shadowed (`mesh_routes`).
+//! - The VNIs of this node are open only to other nodes (`netfilter/data_path_filter.rs`), so it needs no firewall of the operator.
+//! - Beside firewalld, a flushed iptables closes the published ports, because the operator's rules are gone until the reload ends.
+//! - During an adoption a port has no reservation, and a rule only while it has a task, so either swarm can take it without a gap.
+//! - The other node's kernel answers a probe, and the detector counts ticks, so a slow agent on either side causes no avoidance.
+//! - An avoidance never enters the state and keeps the best tasks of each service, so a wrong one moves no task and closes no port.
+//! - The switch for encryption and a change of the path MTU replace no namespace and no link of a task, so connections survive.
+//! - The proxies reach a task on its own network, so a route needs no shared network and turning the proxy on restarts no task.
 
 mod compare;
 mod dataplane;

@@ -3,6 +3,9 @@
 //! Invariants:
 //! - The state holds everything that a decision needs, so a new leader continues where the old one stopped.
 //! - A step and the record of it are in one batch, so no step runs twice.
+//! - Changed data becomes the current version of a secret only at the end, so a failed migration changes no other service.
+//! - A plan and a revision name the versions of secrets, and hold neither their data nor a digest.
+//! - The change of another client fails a deployment, because the next step would undo that change.
 //!
 //! The crate has no clock, randomness or I/O. The manager's API admits and writes the services.
 

@@ -1,6 +1,9 @@
 //! Encodes the response to one Prometheus scrape, for the agent, the manager and the proxy.
 //!
 //! Each scrape builds a new [`Exposition`] from the current state. The series of a removed service or task therefore disappear with it.
+//!
+//! Invariants:
+//! - No label has the id of a task or a container, so restarts create no series.
 
 use prometheus_client::{
     encoding::{EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet, text},

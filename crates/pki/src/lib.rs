@@ -8,6 +8,7 @@
 //! - Certificates are verified during the handshake, by each side's own clock, and only their expiry counts. TLS sessions are never
 //!   resumed.
 //! - Keys and token secrets are zeroized on drop and hidden from `Debug`.
+//! - Verification ignores `notBefore`. The CA never postdates a certificate, so a start in the future only shows a wrong clock.
 //!
 //! The crate has no network, runtime or clock: time is an argument. Randomness comes from the operating system through aws-lc-rs.
 

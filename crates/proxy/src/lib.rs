@@ -3,7 +3,12 @@
 //! `process` owns the sockets and receives the configuration. `server` runs the connections of clients, `handler` runs one request, and
 //! `upstream` chooses a task and repeats what is safe to repeat.
 //!
-//! The proxy reads no byte of a client while it is root. It never calls the agent, a manager or dockerd, and it writes no key to disk.
+//! The proxy reads no byte of a client and no configuration as root. It never calls the agent, a manager or dockerd, and it writes no
+//! key to disk.
+//!
+//! Invariants:
+//! - The proxy repeats a request that a task may have received only if the request is idempotent and its whole body is available.
+//! - In a handover the old process accepts until the new one is ready, so a successor that fails changes nothing.
 
 mod access_log;
 mod admission;

@@ -21,6 +21,9 @@
 //! - A rollback of the database is detected. sled silently discards data after damage, and the mark reveals the loss.
 //! - Purged entries are deleted only after the purge itself is durable.
 //! - The data key exists only in `dek.json` and in the memory of this process.
+//! - A large entry is synced before its location is stored, so no location outlives its entry in a power cut.
+//! - The space for removals is allocated inside sled's file (`reserve.rs`), because a task takes freed space at once.
+//! - The log is purged only up to the newest snapshot file, so a restart always finds the whole state.
 //!
 //! The crate never repairs a log. The manager calls [`set_aside`] or [`wipe`] on a damaged log and rejoins *as a new member*, because a
 //! member that lost its vote could vote twice.

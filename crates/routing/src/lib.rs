@@ -6,6 +6,7 @@
 //! - Compiling never fails, because stored labels can be anything. A label that has no effect causes a [`Problem`].
 //! - A route whose guard cannot be applied stays in the table and is closed, so its requests do not reach a less specific route.
 //! - A restricted stack gets only requests for its granted hosts, and its names are apart from those of all other services.
+//! - The normalized path chooses the route. A task receives another spelling only if all its readings have that route.
 //!
 //! The crate has no I/O, no clock and no randomness.
 

@@ -8,6 +8,10 @@
 //!   derives the same state from the same log.
 //! - The [`swarm_types::Version`] of an object is the log index of its last change.
 //! - A template is stored once. Tasks refer to it by [`swarm_types::SpecId`].
+//! - Snapshots, backups and equality cover every table, because `write_to` names each field of `State` and equality is derived.
+//! - Applying moves a replaced revision of a service into its history (`service_history.rs`), so the log carries no copy of it.
+//! - A full audit log drops the records of its largest author (`audit_log.rs`), so no user can erase those of another.
+//! - An address or an ingress port has one holder (`claims.rs`). The manager rejects a second service on a published port.
 //!
 //! The crate has no clock, randomness or I/O.
 

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A summary shows and counts only what its [`swarm_access::View`] shows.
 //! - Rows are built only for the requested page.
+//! - A task in a crash loop stays a problem until it has outlived its predecessor, so the overview does not flicker.
 //!
 //! The crate has no clock, randomness or I/O.
 

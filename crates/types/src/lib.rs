@@ -7,6 +7,8 @@
 //! - Ids, states and enums are parsed once at the edge and are typed from there on.
 //! - Durations are integer nanoseconds, as in Docker's JSON.
 //! - Maps are ordered, so equal objects have equal bytes.
+//! - An API object has no internal fields, because its serde form is the API's JSON.
+//! - Each size limit (`limits.rs`) is below the limit of the next step, so a stored change can always be replicated.
 //!
 //! The crate has no clock, randomness or I/O, and does not know how the state is stored or planned.
 

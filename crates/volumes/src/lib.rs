@@ -6,6 +6,7 @@
 //! - No access follows a symbolic link in a volume, because a container or another node chooses its target (`tree/inode.rs`).
 //! - Data arrives in a staging volume, and gets its name by one rename after it is verified and synced (`node/staging.rs`).
 //! - A move replaces only files that are unchanged since an earlier move copied them (`node/receipt.rs`).
+//! - A pass skips a file only if it had no writer and an old change time when it was read, because times do not reveal every write.
 
 mod error;
 mod messages;
