@@ -67,7 +67,7 @@ impl MetricSources {
             self.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
-            crate::proxy::add_route_metrics(&mut out, &store.state(), crate::now());
+            crate::routes::add_route_metrics(&mut out, &store.state(), crate::now());
         }
         Ok(out.encode())
     }

@@ -8,7 +8,7 @@
 //!   starts (`executor/throttle.rs`) holds while the engine is busy. The managers choose which tasks start first (`start_priority.rs`).
 //! - The assignment says whether a task is restricted (`executor/docker/restricted/`), because an image can bring any label.
 //! - A restricted container starts only after the packet filter covers it, so it has no moment without rules.
-//! - The source of a secret's mount has the contents only while the agent starts the task (`executor/docker/files.rs`), because dockerd
+//! - The source of a secret's mount has the contents only while the agent starts the task (`docker/mounts/files.rs`), because dockerd
 //!   mounts it again for `--volumes-from` and `docker cp`.
 //!
 //! An event ([`Executor::events`]) is only a hint to call [`Executor::inspect`]. A lost event costs time, never correctness.

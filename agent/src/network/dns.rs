@@ -7,9 +7,9 @@ pub(super) mod redirects;
 pub(super) mod standby;
 
 use super::{
-    attachments::NameServers,
     avoidance::AvoidedPeers,
     config::{MemberConfig, NetworkConfig},
+    standalone::attachments::NameServers,
 };
 use crate::{error_chain::chain, watch_ext::send_if_changed};
 use std::{

@@ -5,7 +5,7 @@
 use super::{
     config::{MemberConfig, NetworkConfig},
     driver::Driver,
-    reservations::Reservations,
+    standalone::reservations::Reservations,
 };
 use crate::{
     engine_error::{ExecutorError, ExecutorFuture},
@@ -226,9 +226,9 @@ fn needed_networks(config: &NetworkConfig) -> Option<BTreeSet<NetworkId>> {
 mod tests {
     use super::*;
     use crate::network::{
-        attachments::{Attachments, NameServers},
         dataplane_loop::Request,
         driver::state::DriverState,
+        standalone::attachments::{Attachments, NameServers},
     };
     use futures_util::FutureExt as _;
     use serde_json::json;

@@ -17,11 +17,8 @@
 //! - The network driver never calls dockerd, because dockerd waits for the driver and the two would deadlock.
 //! - Beside Docker's swarm that copy has a longer name, because Docker's workers create their own overlays on demand.
 
-mod attachments;
 mod avoidance;
 mod config;
-mod container_recovery;
-mod container_setup;
 mod dataplane_loop;
 mod diagnosis;
 mod dns;
@@ -35,16 +32,13 @@ mod options;
 mod plan;
 mod port_connections;
 mod proxy;
-mod reservations;
 mod resolver;
 mod routes;
+mod standalone;
 mod tunnel_key;
 
-pub use attachments::{AttachmentApi, ManagersUnavailable};
 pub(crate) use avoidance::AvoidedPeers;
 pub use config::{MemberConfig, NetworkConfig};
-pub use container_recovery::StandaloneContainers;
-pub use container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub use dataplane_loop::NetworkStatus;
 pub(crate) use dns::standby::AGENT_LOCK;
 pub use dns::standby::{DNS_STANDBY_SUBCOMMAND, run_dns_standby};
@@ -62,16 +56,19 @@ pub(crate) use options::{
 pub(crate) use plan::{transit_peers, vxlan_port};
 pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
+pub use standalone::attachments::{AttachmentApi, ManagersUnavailable};
+pub use standalone::container_recovery::StandaloneContainers;
+pub use standalone::container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 
-use attachments::{Attachments, ManagerLink, NameServers};
 use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
 use dns::{DnsService, redirects::DnsRedirects, standby::DnsStandby};
 use driver::{Driver, state::DriverState};
 use engine_network_gc::{CleanupState, EngineNetworkGc};
 use isolation::IsolationLoop;
 use proxy::{ProxyHandle, ProxyLoop};
-use reservations::Reservations;
+use standalone::attachments::{Attachments, ManagerLink, NameServers};
+use standalone::reservations::Reservations;
 use std::{
     collections::BTreeMap,
     os::unix::net::UnixListener,
@@ -152,7 +149,7 @@ impl NetworkLoops {
 
     /// Runs until dropped and leaves the kernel state in place. `socket` is an inherited driver socket; its file is never removed.
     pub async fn run(self, socket: Option<UnixListener>, containers: Arc<impl StandaloneContainers + TaskNamespaces>) {
-        let recovery = container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
+        let recovery = standalone::container_recovery::recover_containers(&*containers, self.attachments.released_endpoints());
         let peers_rx = self.dataplane_loop.peers_rx.clone();
         let avoidance = proxy::avoidance::send_avoided_tasks(self.proxy_loop.handle().socket, self.config.clone(), peers_rx);
         let mut reconciled_rx = self.dataplane_loop.reconciled_tx.subscribe();

@@ -4,10 +4,9 @@ use crate::{
     allocator::endpoints::{endpoint_after, endpoint_of},
     autoscale::{keep_count, restore_count},
     canary::continue_or_start_canary,
-    defaults::duration,
+    cron::follow_spec,
     predicates::is_on_node,
-    schedule::follow_spec,
-    template::new_template,
+    specs::{defaults::duration, template::new_template},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};

@@ -23,6 +23,7 @@ mod planner;
 mod planning_pass;
 mod scheduler;
 mod sidecars;
+mod specs;
 mod volumes;
 
 // Changes and queries for the API and the dispatcher.
@@ -30,23 +31,19 @@ mod attachments;
 mod autoscale;
 mod canary;
 mod commands;
+mod cron;
 mod payloads;
 mod rebalance;
 mod revisions;
-mod schedule;
 mod service_status;
 mod task_reports;
 mod volume_moves;
 
 // Indexes and definitions that the stages share.
 mod accounting;
-mod constraint;
-mod defaults;
 mod dirty_set;
 mod predicates;
 mod slots;
-mod spec_diff;
-mod template;
 mod waiting;
 
 pub use accounting::affinities::unresolved_affinities;
@@ -63,8 +60,9 @@ pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, new_service_with, remove_node, remove_service, rollback_service, set_registry_auth,
     start_rollback, update_service, update_service_with,
 };
-pub use constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
-pub use defaults::{insert_defaults, normalized};
+pub use cron::{
+    RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,
+};
 pub use orchestrator::affinity::nodes_excluded_by_affinity;
 pub use payloads::{
     PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,
@@ -74,17 +72,16 @@ pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
-pub use schedule::{
-    RunError, ScheduleError, check_schedule_spec, is_suspended, next_run_at, run_job, runs_on_update, schedule_status, suspend_job,
-};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::placement_preview::preview_placement;
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
-pub use spec_diff::is_up_to_date;
+pub use specs::constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
+pub use specs::defaults::{insert_defaults, normalized};
+pub use specs::spec_diff::is_up_to_date;
+pub use specs::template::PREFERENCES_MAX;
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
-pub use template::PREFERENCES_MAX;
 pub use volume_moves::{cancel_move, end_copy_pass, start_move};
 pub use volumes::commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
 pub use volumes::mounts::{is_sticky, volume_users};

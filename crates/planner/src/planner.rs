@@ -18,7 +18,7 @@ use crate::{
     },
     sidecars::{ServiceQueue, mark_groups},
     slots::{ServiceView, SlotKey, set_membership},
-    template::Templates,
+    specs::template::Templates,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

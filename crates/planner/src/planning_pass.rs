@@ -9,7 +9,7 @@ use crate::{
     predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
     slots::{ServiceView, SlotKey},
-    template::{Template, Templates},
+    specs::template::{Template, Templates},
     volumes::records::VolumeRecords,
 };
 use smallvec::SmallVec;

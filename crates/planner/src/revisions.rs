@@ -1,10 +1,12 @@
 //! Decides whether a change of a service is a revision, and how a revision ended.
 
 use crate::{
-    defaults::{insert_defaults, normalized},
     predicates::{ended_by_itself, is_desired},
     service_status::{job_size, service_status},
-    spec_diff::is_up_to_date,
+    specs::{
+        defaults::{insert_defaults, normalized},
+        spec_diff::is_up_to_date,
+    },
 };
 use std::collections::BTreeSet;
 use swarm_state::{RevisionOrigin, Service, ServiceRevision, State, StoredSpec};

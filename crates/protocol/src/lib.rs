@@ -7,12 +7,9 @@
 //!
 //! This crate has no I/O and no clock. `swarm-rpc` is the client, and `manager/src/server/mod.rs` is the server.
 
-pub mod assignment;
-pub mod attach;
 pub mod ca;
 mod caller;
 pub mod control;
-pub mod dispatch;
 pub mod error;
 pub mod frame;
 pub mod headers;
@@ -21,26 +18,25 @@ pub mod logs;
 pub mod network;
 pub mod node_stream;
 pub mod paths;
-pub mod payloads;
 pub mod proxy;
 pub mod raft;
 pub mod restriction;
 pub mod session;
 pub mod usage;
 
-pub use assignment::{AgentView, AssignmentChanges, AssignmentError};
-pub use attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
 pub use ca::*;
 pub use caller::{Caller, Subject};
 pub use control::*;
-pub use dispatch::*;
 pub use error::*;
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
 pub use logs::{LogCommand, LogMessage, LogOptions, LogSubscription, LogSubscriptionQuery, TaskLog};
+pub use network::attach::{AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse};
 pub use network::shared_delta::SharedNetworkDelta;
 pub use network::{
     ChangedNetworks, DataPathNode, NetworkDelta, NetworkEndpoint, NetworkService, NetworkTable, NetworkView, NodeNetwork, TaskAttachment,
 };
-pub use payloads::PayloadCache;
 pub use raft::*;
+pub use session::assignment::{AgentView, AssignmentChanges, AssignmentError};
+pub use session::dispatch::*;
+pub use session::payloads::PayloadCache;
 pub use session::*;

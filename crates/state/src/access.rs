@@ -1,10 +1,12 @@
 //! Stores users, browser sessions, the policies of stacks and the audit log, and indexes the objects by their stack.
 
+use crate::audit_log::AuditLog;
 use crate::{
     Key, Object,
-    audit_log::AuditLog,
-    name::NameKey,
-    named_table::{Named, NamedTable},
+    collections::{
+        name::NameKey,
+        named_table::{Named, NamedTable},
+    },
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Defines the certificates of the reverse proxy, and the progress of their ACME orders. The API returns none of these objects.
 
-use crate::named_table::Named;
+use crate::collections::named_table::Named;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, net::IpAddr};
 use swarm_types::{CertificateId, SecretId, Timestamp, Version};

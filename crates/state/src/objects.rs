@@ -1,6 +1,6 @@
 //! Defines the stored objects: their API fields, and the internal fields that managers keep in addition.
 
-use crate::{AcmeAccount, KeyedChain, named_table::Named};
+use crate::{AcmeAccount, KeyedChain, collections::named_table::Named};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{

@@ -4,7 +4,8 @@
 //! together usually change together, so this order lets one log entry copy few pages. In the order of the random ids, each object of the
 //! entry would copy a page of its own.
 
-use crate::{Task, row_index::RowIndex};
+use crate::Task;
+use crate::row_index::RowIndex;
 use imbl::OrdMap;
 use std::{
     hash::{BuildHasher, Hash},
@@ -129,7 +130,7 @@ fn position(row: Row) -> (u64, usize, usize) {
 }
 
 fn hash(id: &impl Hash) -> u64 {
-    crate::id_map::IdHashBuilder::default().hash_one(id)
+    crate::collections::id_map::IdHashBuilder::default().hash_one(id)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use crate::{
     AccessTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task, TaskClass,
-    VersionContent, VolumeTables, claims, named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
+    VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};

@@ -1,6 +1,6 @@
 //! Commits writes with optimistic concurrency: a plan is stored only if the objects it depends on are unchanged.
 
-use super::{ApiError, Context, admission::session::guard_rights, audit, request::ApiRequest, stack_policy};
+use super::{ApiError, Context, audit, request::ApiRequest, stack_policy, users::session_admission::guard_rights};
 use crate::{
     epochs,
     store::{ProposeError, ReadError, Store},

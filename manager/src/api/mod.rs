@@ -1,5 +1,5 @@
 //! Serves the cluster endpoints of the Docker Engine API. `endpoints.rs` lists them, `serve.rs` decides which manager handles a request,
-//! and `admission` turns a spec into a batch for the Raft log.
+//! and `admission.rs` turns a spec into a batch for the Raft log.
 //!
 //! Invariants:
 //! - Every manager accepts requests. It forwards writes and node reads to the leader, over one hop. Other reads use the local state once
@@ -12,40 +12,43 @@
 //!
 //! The agent's gateway serves host-local endpoints such as `/swarm/init` and `/info`. The planner decides where tasks run.
 
-mod context;
-mod endpoints;
-mod port;
-mod request;
-mod schedules;
-mod serve;
-mod status;
-
-mod handlers;
-mod json_chunks;
-mod stacks;
-mod summaries;
-mod volume_data;
-mod volume_records;
-
+// The pipeline of a request.
 mod admission;
 mod audit;
 mod commit;
-mod credentials;
+mod context;
+mod endpoints;
 mod ineffective;
-mod payload_kind;
+mod json_chunks;
+mod port;
+mod request;
 mod resolve;
+mod serve;
 mod stack_policy;
+mod status;
 mod unsupported;
+
+// One folder for each subject, with its handlers and its admission.
+mod cluster;
+mod networks;
+mod nodes;
+mod payloads;
+mod routes;
+mod services;
+mod stacks;
+mod summaries;
+mod users;
+mod volumes;
 
 #[cfg(test)]
 mod tests;
 
+pub use cluster::cluster_info;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
-pub(crate) use credentials::ensure_user_ca;
-pub use handlers::swarm::cluster_info;
 pub(crate) use ineffective::swarm_warnings;
 pub use port::{Port, WebFile};
 pub use serve::{record_remote_access, router};
 pub(crate) use stack_policy::enforce as enforce_stack_policy;
 pub(crate) use stacks::step::advance_stack;
 pub use status::ApiError;
+pub(crate) use users::credentials::ensure_user_ca;

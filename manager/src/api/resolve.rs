@@ -1,6 +1,6 @@
 //! Resolves user input to an object. It adds secrets and configs to [`swarm_access::resolve`].
 
-use super::payload_kind::PayloadKind;
+use super::payloads::payload_kind::PayloadKind;
 use std::sync::Arc;
 pub(super) use swarm_access::resolve::{ResolveError, network, node, service, task, user};
 use swarm_access::{View, resolve::single_match};

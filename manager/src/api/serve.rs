@@ -7,7 +7,7 @@ use super::{
     request::ApiRequest,
     resolve::ResolveError,
     status::ApiResult,
-    volume_data,
+    volumes,
 };
 use crate::store::Leadership;
 use axum::{Router, body::Body, extract::State, response::IntoResponse};
@@ -32,7 +32,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a router that handles every path, including unknown ones.
 pub fn router(context: Context) -> Router {
-    volume_data::archive::local_routes()
+    volumes::archive::local_routes()
         .fallback(async |State(context): State<Arc<Context>>, request| serve(&context, request).await)
         .with_state(Arc::new(context))
 }

@@ -1,7 +1,7 @@
 //! Obtains the certificates of the routes while the proxy is on.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
-use crate::proxy::{
+use crate::routes::{
     ProxyBarrier,
     issuer::{Issuer, needs_pass},
 };

@@ -28,8 +28,8 @@ pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 
 use crate::{
+    connection_limits::Quota,
     loops::Loops,
-    quota::Quota,
     store::{Leadership, Store},
 };
 use axum::{body::Body, response::Response};

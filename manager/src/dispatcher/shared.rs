@@ -6,7 +6,7 @@ use super::{
     responses::PendingRequests,
     usage_reports::SessionUsage,
 };
-use crate::{loops::Loops, quota::Quota, store::Store};
+use crate::{connection_limits::Quota, loops::Loops, store::Store};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex},

@@ -2,7 +2,7 @@
 
 use crate::{
     blocking,
-    proxy::{has_routed_canary, runs_on},
+    routes::{has_routed_canary, runs_on},
     store::Store,
 };
 use futures_util::future::BoxFuture;

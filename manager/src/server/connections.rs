@@ -8,7 +8,7 @@
 
 use crate::{
     call::PeerAddr,
-    quota::{
+    connection_limits::{
         Quota, descriptors,
         host_pool::{HostPool, Lease},
     },

@@ -2,7 +2,7 @@
 
 use crate::{
     call::CallError,
-    quota::{Quota, Reservation, guard_bytes},
+    connection_limits::{Quota, Reservation, guard_bytes},
 };
 use axum::body::Body;
 use futures_util::StreamExt;

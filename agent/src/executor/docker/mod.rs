@@ -10,34 +10,28 @@ mod client;
 mod container_state;
 mod create_body;
 mod describe;
-mod driver_check;
-mod existing_volumes;
-mod files;
 mod image;
 mod logs;
+mod mounts;
 mod networks;
-mod node_local;
 mod quick_health;
 mod restricted;
-mod service_account;
-mod socket_mounts;
-mod stand_ins;
 mod standalone;
 
 pub use client::InvalidEngineAddress;
-pub(crate) use files::TaskFiles;
 pub(crate) use image::PullMetrics;
+pub(crate) use mounts::files::TaskFiles;
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
     LogChunks, TaskFile,
     throttle::{LoadProbe, Throttle},
 };
-use crate::task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text};
 use crate::{
     Endpoint,
     images::Images,
     network::{NetworkStatus, Networks, TaskIsolation, host_network::Ipv6Egress},
+    task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
 };
 use bollard::{
@@ -50,10 +44,10 @@ use bollard::{
     },
 };
 use client::{Engine, EngineClient, status_of};
-use driver_check::EngineDriver;
 use futures_util::{StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
+use mounts::socket_mounts::ApiSockets;
+use networks::driver_check::EngineDriver;
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
-use socket_mounts::ApiSockets;
 use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
@@ -208,7 +202,7 @@ impl DockerExecutor {
     }
 
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
-        existing_volumes::require_volumes(&self.client, &config.existing_volumes).await?;
+        mounts::existing_volumes::require_volumes(&self.client, &config.existing_volumes).await?;
         restricted::check_task(&self.client, config).await?;
         self.check_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
@@ -223,7 +217,7 @@ impl DockerExecutor {
             create_body::sidecar::join_primary(&mut body, config, primary, inspected, &self.resolver_dir)?;
         }
         let mut files = self.file_mounts(config).await?;
-        files.extend(service_account::socket_mount(self, config)?);
+        files.extend(mounts::service_account::socket_mount(self, config)?);
         if !files.is_empty() {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
@@ -435,7 +429,7 @@ impl Executor for DockerExecutor {
             if let Some(files) = &self.files {
                 files.remove(task).await?;
             }
-            service_account::remove_sockets(self, |sockets| sockets.remove(task))
+            mounts::service_account::remove_sockets(self, |sockets| sockets.remove(task))
         })
     }
 
@@ -444,7 +438,7 @@ impl Executor for DockerExecutor {
             if let Some(files) = &self.files {
                 files.retain(tasks).await?;
             }
-            service_account::remove_sockets(self, |sockets| sockets.retain(tasks))
+            mounts::service_account::remove_sockets(self, |sockets| sockets.retain(tasks))
         })
     }
 
@@ -453,7 +447,7 @@ impl Executor for DockerExecutor {
             if let Some(files) = &self.files {
                 files.clear().await?;
             }
-            service_account::remove_sockets(self, TaskSockets::clear)
+            mounts::service_account::remove_sockets(self, TaskSockets::clear)
         })
     }
 
@@ -462,9 +456,9 @@ impl Executor for DockerExecutor {
             let engine = self.client.engine().await?;
             let inspected = self.client.inspect_container(&engine, id.as_str()).await?;
             let Some(inspected) = inspected else { return Ok(None) };
-            node_local::ensure_mesh_replies(&inspected).await;
+            networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
-            service_account::restore_socket(self, &inspected, &mut container).await?;
+            mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
             self.check_files(&inspected, container).map(Some)
         })
     }

@@ -1,7 +1,7 @@
 //! Tests the loop's scheduling. The config stays unknown, so the kernel is not changed.
 
 use super::*;
-use crate::network::attachments::NameServers;
+use crate::network::standalone::attachments::NameServers;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use swarm_dataplane::{Netns, Prefix};

@@ -12,10 +12,10 @@ pub(in crate::network) mod standby;
 pub(in crate::network) mod state;
 
 use super::{
-    attachments::{AttachError, Attachments},
     dataplane_loop::Request,
     dns::redirects::DnsRedirects,
     isolation::TaskStarts,
+    standalone::attachments::{AttachError, Attachments},
 };
 use crate::error_chain::chain;
 use protocol::{ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response};

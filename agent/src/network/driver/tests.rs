@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::network::{
-    attachments::NameServers,
     dataplane_loop::ContainerLink,
     link_repair::LinkSpec,
     routes::{ContainerRoutes, Route},
+    standalone::attachments::NameServers,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;

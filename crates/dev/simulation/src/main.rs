@@ -7,25 +7,18 @@
 //! Each seed runs in a separate process, because hash seeds and global counters affect the result. `make sim SEED=7` replays a seed, and
 //! `SIM_LOG=swarm_manager=debug` enables logging.
 
-mod agent;
 mod bug;
 mod canary;
 mod checks;
 mod client;
-mod disk;
-mod engine;
-mod history;
+mod host;
 mod intruder;
-mod kernel;
-mod manager;
 mod net;
 mod operator;
 mod oracle;
-mod process;
 mod runner;
 mod system;
 mod topology;
-mod volumes;
 mod world;
 
 use anyhow::{Context, Result, bail};

@@ -16,19 +16,21 @@ mod volumes;
 mod whole_stack;
 
 use crate::{
-    agent::{self, PersistedState},
     bug::Bug,
     checks,
     client::{Client, KEY_PREFIX, KEYS},
-    disk::{Disk, GOOD_SYNC_MS},
-    engine::{Addresses, Engine},
+    host::{
+        agent::{self, PersistedState},
+        disk::{Disk, GOOD_SYNC_MS},
+        engine::{Addresses, Engine},
+        kernel::Kernel,
+        manager::{self, ManagerSetup, RunningManager},
+        process::Process,
+    },
     intruder::{self, Intruder},
-    kernel::Kernel,
-    manager::{self, ManagerSetup, RunningManager},
     net::Net,
     operator::Operator,
     oracle::Oracle,
-    process::Process,
     system::{self, Rng},
     topology::{NODES, addr, host_ip, node_id},
 };

@@ -1,7 +1,9 @@
 //! Rejects files, folders and types that are too large, marks of unfinished work, and names of a particular development machine.
 
-use crate::modules::{Modules, defining_module};
-use crate::source::{RustFile, is_test, text_files};
+use crate::{
+    modules::{Modules, defining_module},
+    source::{RustFile, is_test, text_files},
+};
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,7 @@ const FOREIGN: &[&str] = &[
 pub(crate) fn check(files: &[RustFile], modules: &Modules<'_>) -> Result<Vec<String>> {
     let texts = text_files()?;
     let in_texts = texts.iter().filter(|(path, _)| !path.ends_with("Cargo.lock")).flat_map(|(path, text)| violations_of(path, text));
-    Ok(in_texts.chain(large_folders(files)).chain(scattered_types(modules)).collect())
+    Ok(in_texts.chain(large_folders(files)).chain(lone_modules(files)).chain(scattered_types(modules)).collect())
 }
 
 fn large_folders(files: &[RustFile]) -> Vec<String> {
@@ -39,6 +41,13 @@ fn large_folders(files: &[RustFile]) -> Vec<String> {
     }
     counts.retain(|_, count| *count > FOLDER_FILES_MAX);
     counts.iter().map(|(folder, count)| format!("{folder}: {count} Rust files, at most {FOLDER_FILES_MAX}")).collect()
+}
+
+/// Such a folder only evades the limit of its parent.
+fn lone_modules(files: &[RustFile]) -> Vec<String> {
+    let folders = files.iter().filter(|file| file.path.contains("/src/")).filter_map(|file| file.path.strip_suffix("mod.rs"));
+    let lone = folders.filter(|folder| folder.ends_with('/') && files.iter().filter(|file| file.path.starts_with(folder)).count() == 1);
+    lone.map(|folder| format!("{folder}: only a mod.rs; make it a file, and group its parent by subject")).collect()
 }
 
 fn scattered_types(modules: &Modules<'_>) -> Vec<String> {
@@ -113,6 +122,12 @@ mod tests {
         files.push(RustFile::parse("x/src/below/a.rs", "").unwrap());
         assert_eq!(large_folders(&files).len(), 0);
         assert_eq!(large_folders(&numbered_files(FOLDER_FILES_MAX + 1, "")), ["x/src: 21 Rust files, at most 20"]);
+    }
+
+    #[test]
+    fn a_folder_with_only_a_mod_rs_is_found() {
+        let files = ["x/src/a/mod.rs", "x/src/ab/mod.rs", "x/src/ab/c.rs"].map(|path| RustFile::parse(path, "").unwrap());
+        assert!(matches!(&lone_modules(&files)[..], [only] if only.starts_with("x/src/a/:")));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a rule relates two services of one stack, or two without a stack. No label therefore reveals or blocks another stack.
 
-use crate::template::Template;
+use crate::specs::template::Template;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

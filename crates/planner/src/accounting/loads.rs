@@ -5,7 +5,7 @@
 use super::{affinities::Affinities, resources::GenericUsage};
 use crate::{
     predicates::is_on_node,
-    template::{HostPort, Template, Templates},
+    specs::template::{HostPort, Template, Templates},
 };
 use std::{
     collections::{BTreeSet, HashMap},

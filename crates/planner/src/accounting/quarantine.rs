@@ -4,7 +4,7 @@
 //! That releases the task's addresses, but its container runs until the managers reach the node. Each network therefore lists such
 //! addresses for a day. The allocator uses them only if no other address is free, so the quarantine never blocks a task.
 
-use crate::{defaults::ORPHANED_AFTER, predicates::is_end_unconfirmed};
+use crate::{predicates::is_end_unconfirmed, specs::defaults::ORPHANED_AFTER};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,

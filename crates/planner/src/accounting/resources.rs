@@ -1,6 +1,6 @@
 //! Accounts for the discrete and named generic resources of a node.
 
-use crate::template::GenericRequest;
+use crate::specs::template::GenericRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{GenericResource, NodeDevice};
 

@@ -2,7 +2,9 @@
 
 use super::{CanaryError, canary_count, canary_tasks, check_canary_spec, count_running_slots};
 use crate::{
-    allocator::endpoints::endpoint_after, defaults::UPDATE_MONITOR, service_status::replicas, spec_diff::SpecDiff, template::new_template,
+    allocator::endpoints::endpoint_after,
+    service_status::replicas,
+    specs::{defaults::UPDATE_MONITOR, spec_diff::SpecDiff, template::new_template},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Canary, Change, Object, Service, State, StoredSpec, Task};

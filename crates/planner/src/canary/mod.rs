@@ -18,7 +18,7 @@ pub(crate) use commands::{ROLLED_BACK, continue_or_start_canary, roll_back_canar
 pub use judge::{CanaryJudge, ProxyReport};
 pub use status::canary_status;
 
-use crate::{predicates::is_desired, service_status::replicas, spec_diff::has_current_spec};
+use crate::{predicates::is_desired, service_status::replicas, specs::spec_diff::has_current_spec};
 use std::collections::BTreeSet;
 use swarm_state::{Service, State, Task};
 use swarm_types::{TaskState, UpdateState, canary::CanaryPolicy};

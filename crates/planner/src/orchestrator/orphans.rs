@@ -5,10 +5,12 @@ use super::service_pass::ServicePass;
 use crate::{
     accounting::resources::GenericUsage,
     commands::{NODE_DELETED, orphaned_status},
-    defaults::ORPHANED_AFTER,
     predicates::{ENFORCER_MESSAGE, is_desired, is_on_node, is_ready},
     slots::SlotKey,
-    template::{Templates, violates_own_placement},
+    specs::{
+        defaults::ORPHANED_AFTER,
+        template::{Templates, violates_own_placement},
+    },
 };
 use std::collections::BTreeSet;
 use swarm_state::{Node, State, Task};

@@ -14,13 +14,13 @@ use super::{
     service_pass::ServicePass,
 };
 use crate::{
-    join_timeout::is_unregistered,
-    plan::Progress,
-    predicates::{ended_by_itself, is_desired, is_live, is_on_node, is_unplaced, may_run_tasks},
-    schedule::{
+    cron::{
         occurrences::{follow_clock_back, handle_due},
         runs::{end_run, iteration_of, run_of, run_size, store_schedule},
     },
+    join_timeout::is_unregistered,
+    plan::Progress,
+    predicates::{ended_by_itself, is_desired, is_live, is_on_node, is_unplaced, may_run_tasks},
     slots::SlotKey,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

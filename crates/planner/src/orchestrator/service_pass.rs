@@ -5,15 +5,13 @@ use super::{
     replacement::settings::is_rolling_back,
 };
 use crate::{
-    defaults::TASK_HISTORY_LIMIT,
     dirty_set::DirtySlots,
     plan::CHANGES_PER_PASS_MAX,
     planning_pass::PlanningPass,
     predicates::is_desired,
     sidecars::{attach, is_sidecar_service, primary_task, sidecars_of},
     slots::{Occupancy, ServiceView, SlotKey},
-    spec_diff::SpecDiff,
-    template::Template,
+    specs::{defaults::TASK_HISTORY_LIMIT, spec_diff::SpecDiff, template::Template},
 };
 use std::{
     borrow::Cow,

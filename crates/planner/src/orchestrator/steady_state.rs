@@ -4,7 +4,7 @@ use super::{affinity::admits_global_task, orphans, reaper, service_pass::Service
 use crate::{
     predicates::{has_open_relocation, is_desired, is_on_node, is_ready},
     slots::SlotKey,
-    template::violates_own_placement,
+    specs::template::violates_own_placement,
 };
 use swarm_types::TaskState;
 

@@ -1,6 +1,6 @@
 //! Chooses the versions for a spec that a client sends.
 
-use crate::{defaults::normalized, schedule::runs_on_update};
+use crate::{cron::runs_on_update, specs::defaults::normalized};
 use std::{cell::LazyCell, collections::BTreeMap};
 use swarm_state::{Service, State};
 use swarm_types::{PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec, access::stack_of, deploy::PayloadVersions};

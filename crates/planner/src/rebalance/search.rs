@@ -10,7 +10,7 @@ use crate::{
     plan::CHANGES_PER_PASS_MAX,
     predicates::{is_live, is_on_node, is_ready},
     scheduler::filters::{Filter, FilterFailures, PlacementRequest},
-    template::Templates,
+    specs::template::Templates,
 };
 use smallvec::SmallVec;
 use std::{

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     accounting::loads::Loads,
     predicates::{has_anonymous_volume, is_unplaced},
-    template::Templates,
+    specs::template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
 };
 use std::collections::BTreeSet;

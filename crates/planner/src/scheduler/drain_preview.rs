@@ -4,7 +4,7 @@ use super::{affinity::placement_order, filters::PlacementRequest, volumes::choos
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     predicates::{is_draining, is_live},
-    template::Templates,
+    specs::template::Templates,
     volumes::{binding::Binding, records::VolumeRecords},
 };
 use std::{

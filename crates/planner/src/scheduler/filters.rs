@@ -1,10 +1,14 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
-use super::affinity;
-use super::sidecars::SidecarTemplates;
-use crate::accounting::devices::{DeviceShortage, claim_devices};
-use crate::accounting::loads::{Loads, NodeLoad};
-use crate::{predicates::is_ready, template::Template};
+use super::{affinity, sidecars::SidecarTemplates};
+use crate::{
+    accounting::{
+        devices::{DeviceShortage, claim_devices},
+        loads::{Loads, NodeLoad},
+    },
+    predicates::is_ready,
+    specs::template::Template,
+};
 use std::collections::BTreeSet;
 use swarm_state::{Node, State};
 use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings, sidecar::is_sidecar};

@@ -18,13 +18,12 @@ pub(crate) mod volumes;
 use crate::{
     accounting::loads::Loads,
     allocator::{addresses::allocate_task_addresses, endpoints::allocate_endpoint},
-    defaults::FAILURE_WINDOW,
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
     predicates::is_on_node,
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
-    template::Template,
+    specs::{defaults::FAILURE_WINDOW, template::Template},
     volumes::mounts::slot_volumes,
 };
 use filters::{FilterFailures, PlacementRequest};

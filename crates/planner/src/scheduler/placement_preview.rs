@@ -11,8 +11,10 @@ use crate::{
     plan::PlacementFailure,
     predicates::is_live,
     service_status::{job_size, replicas},
-    spec_diff::is_up_to_date,
-    template::{Template, Templates},
+    specs::{
+        spec_diff::is_up_to_date,
+        template::{Template, Templates},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Node, Service, State, Task};

@@ -4,7 +4,7 @@ use super::filters::{Filter, PlacementRequest};
 use crate::{
     accounting::loads::{Loads, NodeLoad},
     sidecars::sidecars_of,
-    template::{Template, Templates},
+    specs::template::{Template, Templates},
 };
 use std::sync::Arc;
 use swarm_state::{Node, State, Task};

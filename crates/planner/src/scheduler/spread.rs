@@ -5,8 +5,7 @@ use super::{
     filters::{FilterFailures, PlacementRequest},
     rank::{NodeChoice, Rank, next_in_heap},
 };
-use crate::accounting::loads::Loads;
-use crate::constraint::SpreadKey;
+use crate::{accounting::loads::Loads, specs::constraint::SpreadKey};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},

@@ -4,10 +4,12 @@ use super::{
     filters::{FilterFailures, PlacementRequest},
     rank::NodeQueue,
 };
-use crate::accounting::loads::Loads;
 use crate::{
-    constraint::{ConstraintError, parse_constraints},
-    template::{Template, Templates},
+    accounting::loads::Loads,
+    specs::{
+        constraint::{ConstraintError, parse_constraints},
+        template::{Template, Templates},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::State;

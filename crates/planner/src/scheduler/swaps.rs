@@ -4,11 +4,11 @@
 //! updates would wait forever. This module finds the new tasks that fit when all their predecessors stop together.
 
 use super::{affinity, filters::PlacementRequest};
-use crate::accounting::loads::Loads;
 use crate::{
+    accounting::loads::Loads,
     predicates::{awaits_handover, is_unschedulable, task_to_replace},
     slots::ServiceView,
-    template::{Template, Templates},
+    specs::template::{Template, Templates},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -10,7 +10,7 @@ use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     planning_pass::PlanningPass,
     slots::SlotKey,
-    template::Templates,
+    specs::template::Templates,
     volumes::{binding::Binding, commands::VolumeError, records::VolumeRecords, upkeep::SEARCHING},
 };
 use std::collections::{BTreeMap, BTreeSet};

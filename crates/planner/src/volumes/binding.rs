@@ -7,7 +7,7 @@ use super::{
 use crate::{
     predicates::{is_desired, is_ready},
     service_status::replicas,
-    template::Templates,
+    specs::template::Templates,
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, Task, Volume, VolumeCopy};

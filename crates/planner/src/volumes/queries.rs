@@ -4,7 +4,7 @@ use super::{
     mounts::{hostname, is_global, is_sticky, own_volumes, owner_of, resolve_name, slot_volumes},
     records::{VolumeRecords, lasting_slot},
 };
-use crate::{constraint::parse_constraints, predicates::is_desired};
+use crate::{predicates::is_desired, specs::constraint::parse_constraints};
 use std::collections::BTreeMap;
 use swarm_state::{CopyState, Service, State, Task, VolumeMove};
 use swarm_types::{

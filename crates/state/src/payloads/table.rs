@@ -1,6 +1,6 @@
 //! Stores the secrets or the configs, and finds them by name.
 
-use crate::{name::NameKey, row_index::RowIndex, rows::Rows};
+use crate::{collections::name::NameKey, row_index::RowIndex, rows::Rows};
 use std::{hash::Hash, sync::Arc};
 use swarm_types::PayloadObject;
 

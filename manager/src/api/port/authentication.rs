@@ -6,9 +6,9 @@ use super::{
 };
 use crate::api::{
     ApiError, audit,
-    credentials::{Proof, SessionProof},
     serve::{current_state, record_refusal},
     status::ApiResult,
+    users::credentials::{Proof, SessionProof},
 };
 use axum::body::Body;
 use http::{Request, header::AUTHORIZATION};

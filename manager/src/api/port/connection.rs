@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     api::{ApiError, status::ApiResult},
-    quota::host_pool::Lease,
+    connection_limits::host_pool::Lease,
 };
 use axum::{
     body::Body,

@@ -2,7 +2,7 @@
 
 use crate::{
     api::{ApiError, status::ApiResult},
-    quota::{Quota, Reservation},
+    connection_limits::{Quota, Reservation},
 };
 use std::{
     collections::{HashMap, VecDeque},

@@ -2,8 +2,8 @@
 
 use super::{Port, authentication::Peer, connection::Connection, limits::source_of};
 use crate::{
-    api::credentials::{LOOPBACK_NAMES, Proof, host_of, user_ca},
-    quota::{
+    api::users::credentials::{LOOPBACK_NAMES, Proof, host_of, user_ca},
+    connection_limits::{
         descriptors,
         host_pool::{HostPool, Lease},
     },

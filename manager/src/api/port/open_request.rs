@@ -3,7 +3,7 @@
 use super::limits::Share;
 use crate::{
     api::{ApiError, status::ApiResult},
-    quota::guard_bytes,
+    connection_limits::guard_bytes,
     store::{Leadership, Store},
 };
 use axum::body::Body;

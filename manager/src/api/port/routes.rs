@@ -9,7 +9,7 @@ use super::{
 };
 use crate::api::{
     status::ApiResult,
-    volume_data::archive::{EXPORT_PATH, IMPORT_PATH},
+    volumes::archive::{EXPORT_PATH, IMPORT_PATH},
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::Method;

@@ -3,8 +3,8 @@
 use super::request::PortRequest;
 use crate::api::{
     ApiError,
+    cluster::cluster_info,
     commit::require_cluster,
-    handlers::swarm::cluster_info,
     serve::record,
     status::{ApiResult, json},
 };

@@ -3,12 +3,12 @@
 use super::{plan::require_stack, staging::fill_ids};
 use crate::api::{
     ApiError, Context,
-    admission::{
-        service::{check_labels, validate_stack_service},
-        service_spec,
-    },
     commit::require_cluster,
     request::ApiRequest,
+    services::{
+        admission::{check_labels, validate_stack_service},
+        service_spec,
+    },
     status::{ApiResult, json},
     summaries::run_in_turn,
 };

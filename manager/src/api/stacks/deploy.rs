@@ -6,11 +6,10 @@ use super::{
     staging::Staging,
 };
 use crate::api::{
-    ApiError, Context,
-    admission::host_access::describe_fallback_access,
-    audit,
+    ApiError, Context, audit,
     commit::{WritePlan, commit, linearizable_state},
     request::ApiRequest,
+    services::host_access::describe_fallback_access,
     stack_policy,
     status::{ApiResult, json},
 };

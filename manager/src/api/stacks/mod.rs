@@ -8,6 +8,7 @@ pub(super) mod convert;
 pub(super) mod deploy;
 pub(super) mod history;
 pub(super) mod plan;
+pub(super) mod policies;
 pub(super) mod staging;
 pub(super) mod step;
 mod writer;

@@ -3,12 +3,13 @@
 use super::staging::{ServiceStep, Staging};
 use crate::api::{
     ApiError, Context,
-    admission::{adopted_mounts::reverted_mount_warnings, proxy::stack_route_warnings, service_spec},
     commit::require_cluster,
-    handlers::networks::address_shortage_warnings,
     ineffective,
-    payload_kind::PayloadKind,
+    networks::address_shortage_warnings,
+    payloads::payload_kind::PayloadKind,
     request::ApiRequest,
+    routes::admission::stack_route_warnings,
+    services::{adopted_mounts::reverted_mount_warnings, service_spec},
     stack_policy,
     status::{ApiResult, json},
     summaries::run_in_turn,

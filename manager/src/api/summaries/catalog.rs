@@ -1,12 +1,7 @@
 //! Lists the summaries by name, and gives each its inputs.
 
 use super::{Snapshot, events};
-use crate::api::{
-    ApiError, Context,
-    handlers::{doctor, users},
-    resolve::ResolveError,
-    status::ApiResult,
-};
+use crate::api::{ApiError, Context, cluster::doctor, resolve::ResolveError, status::ApiResult, users};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;

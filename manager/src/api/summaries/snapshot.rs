@@ -1,6 +1,6 @@
 //! Shares the passes over the whole cluster between the clients that have equal rights.
 
-use crate::{proxy::visible_routes, store::Peer};
+use crate::{routes::visible_routes, store::Peer};
 use std::{
     sync::{Arc, Mutex, Weak},
     time::Duration,

@@ -1,6 +1,6 @@
 //! Collects the usage of the autoscaled services from the nodes that run their tasks or their proxies.
 
-use crate::{node_reports::UsageLink, proxy::runs_on};
+use crate::{node_reports::UsageLink, routes::runs_on};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use swarm_planner::{TaskSample, UsageSample};
 use swarm_protocol::usage::{ClusterSelection, UsageRequest};

@@ -335,7 +335,7 @@ fn networks_of_service(service: &Service) -> impl Iterator<Item = NetworkId> {
 /// Returns `None` until the node has a data path index and an address.
 fn data_path(state: &State, node: &Node) -> Option<DataPathNode> {
     let vtep = node.data_path_addr.or_else(|| node.api.status.addr.parse().ok())?;
-    let runs_proxy = state.proxy().is_some_and(|proxy| crate::proxy::runs_on(proxy, node));
+    let runs_proxy = state.proxy().is_some_and(|proxy| crate::routes::runs_on(proxy, node));
     let is_foreign = |source: IpAddr| !source.is_loopback() && !node.host_addresses.contains(&source);
     (node.data_path_index != 0).then_some(DataPathNode {
         node: node.id(),

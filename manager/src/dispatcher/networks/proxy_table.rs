@@ -2,7 +2,7 @@
 //!
 //! The maps are persistent, so a session finds its difference in the time of the changes.
 
-use crate::proxy::{
+use crate::routes::{
     affects_certificates, changes_restriction, compile_routes, has_routed_canary, pending_challenges, runs_on, served_certificates, web_ui,
 };
 use imbl::OrdMap;

@@ -12,7 +12,7 @@ use super::{
     networks::draining::drain,
     shared::{DispatcherState, SessionInbox},
 };
-use crate::quota::guard_bytes;
+use crate::connection_limits::guard_bytes;
 use assignments::SentAssignments;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;

@@ -1,7 +1,6 @@
 //! Wants a replacement for each replica whose node breaks a rule about another service, or cannot hold a new sidecar.
 
 use crate::{
-    defaults::FAILURE_WINDOW,
     orchestrator::{
         affinity::misplaced_slots,
         replacement::{
@@ -13,6 +12,7 @@ use crate::{
     },
     predicates::relocation_state,
     sidecars::outgrown_slots,
+    specs::defaults::FAILURE_WINDOW,
 };
 use swarm_types::placement::TaskMoveState;
 

@@ -4,12 +4,12 @@
 //! Invariant: only a pass declares that all tasks have ended, because only a pass assigns tasks.
 
 use crate::{
-    defaults::PROGRESS_DEADLINE,
     orchestrator::{replacement::step, service_pass::ServicePass},
     planning_pass::PlanningPass,
     predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
     sidecars::sidecar_tasks,
     slots::SlotKey,
+    specs::defaults::PROGRESS_DEADLINE,
     volume_moves::{printable, require_no_global_user},
     volumes::mounts::{group_users, hostname, slot_volumes},
 };

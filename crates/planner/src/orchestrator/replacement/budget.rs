@@ -10,10 +10,10 @@ use super::{
     settings::UpdateSettings,
 };
 use crate::{
-    defaults::PROGRESS_DEADLINE,
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
     predicates::{ended_by_itself, is_created_by_update, is_desired, is_draining, is_live, is_on_node, is_unschedulable, relocation_state},
     slots::SlotKey,
+    specs::defaults::PROGRESS_DEADLINE,
 };
 use std::sync::Arc;
 use swarm_state::{Service, Task};

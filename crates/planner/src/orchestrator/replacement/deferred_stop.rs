@@ -11,10 +11,10 @@ use super::{
     settings::{UpdateSettings, has_single_writer_storage, is_stop_first_singleton},
 };
 use crate::{
-    defaults::PROGRESS_DEADLINE,
     orchestrator::service_pass::ServicePass,
     predicates::{is_desired, is_ready, is_unschedulable},
     slots::SlotKey,
+    specs::defaults::PROGRESS_DEADLINE,
 };
 use swarm_state::{DeferredStop, Task};
 use swarm_types::{Availability, NodeState, ServiceSpec, TaskState, host_access::HostOption, volumes::has_local_data};

@@ -9,11 +9,11 @@ use super::{
     step,
 };
 use crate::{
-    defaults::PROGRESS_DEADLINE,
     orchestrator::service_pass::ServicePass,
     plan::Progress,
     predicates::{has_open_relocation, is_desired, is_drained, is_draining, is_live, is_unschedulable, may_run_tasks, task_to_replace},
     slots::SlotKey,
+    specs::defaults::PROGRESS_DEADLINE,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;

@@ -4,12 +4,12 @@
 
 use super::{phase::SlotPhase, restart::should_restart, settings::UpdateSettings, step};
 use crate::{
-    defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
     predicates::{has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks, relocation_state},
     scheduler::filters::{FilterFailures, PlacementRequest},
     sidecars::outgrown_slots,
     slots::SlotKey,
+    specs::defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
 };
 use std::sync::Arc;
 use swarm_state::{RebalanceMove, Relocation, Task};

@@ -2,11 +2,10 @@
 
 use super::predecessor::{running_predecessor, stopping_predecessor};
 use crate::{
-    defaults::FAILURE_WINDOW,
     orchestrator::service_pass::ServicePass,
     predicates::{ended_by_itself, is_draining, is_live, task_to_replace},
     slots::SlotKey,
-    template::RestartRules,
+    specs::{defaults::FAILURE_WINDOW, template::RestartRules},
 };
 use std::time::Duration;
 use swarm_state::{NodeFailure, Task};

@@ -1,10 +1,10 @@
 //! Resolves a service's update or rollback configuration into the limits and timeouts that all replacements follow.
 
 use crate::{
-    defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
     planning_pass::PlanningPass,
     predicates::is_live,
     service_status::replicas,
+    specs::defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
 };
 use std::time::Duration;
 use swarm_state::{Service, State, Task};

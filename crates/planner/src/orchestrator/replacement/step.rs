@@ -7,10 +7,10 @@ use super::{
     settings::UpdateSettings,
 };
 use crate::{
-    defaults::PROGRESS_DEADLINE,
     orchestrator::service_pass::ServicePass,
     predicates::{is_desired, is_live, is_on_node},
     slots::SlotKey,
+    specs::defaults::PROGRESS_DEADLINE,
 };
 use std::sync::Arc;
 use swarm_state::{Relocation, Task};

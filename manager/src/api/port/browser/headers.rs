@@ -3,8 +3,10 @@
 //! A browser sends its cookies to every port of a host, including the ports that services publish. A session therefore has a second
 //! secret, the key, which the page keeps in the storage of its origin.
 
-use crate::api::{credentials::SessionProof, port::websocket::list_values};
-use crate::store::Store;
+use crate::{
+    api::{port::websocket::list_values, users::credentials::SessionProof},
+    store::Store,
+};
 use axum::body::Body;
 use http::{HeaderMap, Request, header};
 use std::net::IpAddr;

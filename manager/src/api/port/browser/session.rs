@@ -3,9 +3,7 @@
 use super::headers::{cookie_name, is_cross_origin};
 use crate::api::{
     ApiError,
-    credentials::{SessionProof, host_of, join_host_port},
     endpoints::CREATE_SESSION_PATH,
-    handlers::sessions::{IssuedSession, SessionCreate},
     port::{
         Port,
         authentication::{find_session, refuse_attempt},
@@ -13,6 +11,10 @@ use crate::api::{
     },
     serve::serve_as,
     status::{ApiResult, BodyError, json},
+    users::{
+        credentials::{SessionProof, host_of, join_host_port},
+        sessions::{IssuedSession, SessionCreate},
+    },
 };
 use axum::{
     body::{Body, to_bytes},

@@ -2,8 +2,8 @@
 
 use super::task_container::TaskContainer;
 use crate::api::{
-    handlers::tasks,
     port::request::PortRequest,
+    services::tasks,
     status::{ApiResult, json, json_list},
 };
 use http::StatusCode;

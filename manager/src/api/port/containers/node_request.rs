@@ -2,8 +2,8 @@
 
 use crate::{
     api::{ApiError, Context, port::request::PortRequest, status::ApiResult},
+    connection_limits::Quota,
     node_streams::NodeStreams,
-    quota::Quota,
 };
 use axum::body::{Body, to_bytes};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};

@@ -3,7 +3,7 @@
 use crate::api::{
     port::request::PortRequest,
     status::ApiResult,
-    volume_data::archive::{self, ArchiveRequest},
+    volumes::archive::{self, ArchiveRequest},
 };
 
 pub(in crate::api::port) async fn export(call: PortRequest) -> ApiResult {

@@ -2,14 +2,14 @@
 
 use super::Staging;
 use crate::api::{
-    admission::{
-        network::ValidNetwork,
-        payload::{CreatePayload, UpdatePayload},
-        plan_write,
-    },
-    handlers::payloads::plan_removal,
+    admission::plan_write,
     ineffective,
-    payload_kind::PayloadKind,
+    networks::admission::ValidNetwork,
+    payloads::{
+        admission::{CreatePayload, UpdatePayload},
+        payload_kind::PayloadKind,
+        plan_removal,
+    },
     status::ApiResult,
 };
 use swarm_planner::{remove_network, remove_service, stage_payload};

@@ -6,14 +6,14 @@
 use super::Staging;
 use crate::api::{
     ApiError,
-    admission::{
+    payloads::payload_kind::PayloadKind,
+    resolve::ResolveError,
+    routes,
+    services::{
+        admission::{StackStep, plan_stack_service, published_ports},
         host_access::describe_new_access,
-        proxy,
-        service::{StackStep, plan_stack_service, published_ports},
         service_spec,
     },
-    payload_kind::PayloadKind,
-    resolve::ResolveError,
     status::ApiResult,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -77,7 +77,7 @@ impl Staging<'_> {
                 }
             }
         }
-        let mut route_errors = proxy::check_staged_services(&self.view, &self.base, &written, yielding);
+        let mut route_errors = routes::admission::check_staged_services(&self.view, &self.base, &written, yielding);
         let finish = |(step, result): (&ServiceStep<'_>, ApiResult<(ServiceId, bool)>)| {
             let result =
                 result.and_then(|staged| route_errors.remove(&staged.0).map_or(Ok(staged), |errors| Err(ApiError::Routes(errors))));

@@ -173,7 +173,7 @@ async fn a_session_gains_neither_rights_nor_time() {
     let state = world.store.state();
     assert!(state.access().sessions().all(|session| json!(session.expires_at) == issued["ExpiresAt"]), "{issued}");
     let view = swarm_access::View { state, principal: swarm_access::Principal::local() };
-    assert!(crate::api::admission::session::new_link(&view, Subject::Task(TaskId::from_random([1; 16])), "", crate::now()).is_err());
+    assert!(crate::api::users::session_admission::new_link(&view, Subject::Task(TaskId::from_random([1; 16])), "", crate::now()).is_err());
 }
 
 #[tokio::test]

@@ -61,7 +61,7 @@ async fn only_the_stored_certificate_with_its_key_names_a_user() {
     let user = create_user(&world, "ann", of_cluster("admin"), "certificate").await;
     let root = world.store.state().cluster().unwrap().user_ca.clone().unwrap();
     let (twin, _) =
-        crate::api::credentials::user_ca(&root).issue_client(user.user.id.as_str(), std::time::SystemTime::now(), DEADLINE).unwrap();
+        crate::api::users::credentials::user_ca(&root).issue_client(user.user.id.as_str(), std::time::SystemTime::now(), DEADLINE).unwrap();
     let wrong_key = IssuedCredential { key: twin.key.to_string(), ..user.clone() };
     let error = dialer.connect(&wrong_key).await.unwrap().read_u8().await.unwrap_err();
     assert!(error.to_string().contains("alert"), "{error}");

@@ -1,7 +1,7 @@
 //! Tests the endpoints of users.
 
 use super::*;
-use crate::api::handlers::users::check_credentials;
+use crate::api::users::check_credentials;
 
 #[tokio::test]
 async fn invalid_users_get_one_clear_error() {

@@ -19,7 +19,7 @@ fn routed(name: &str, rule: &str, labels: &[(&str, &str)]) -> Value {
 }
 
 fn route_of(world: &World, service: &str) -> Option<Route> {
-    crate::proxy::compile_routes(&world.store.state()).routes.into_iter().find(|route| route.service_name == service)
+    crate::routes::compile_routes(&world.store.state()).routes.into_iter().find(|route| route.service_name == service)
 }
 
 #[tokio::test]

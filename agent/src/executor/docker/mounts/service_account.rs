@@ -1,0 +1,60 @@
+//! Mounts the socket of a service account into the container of its task.
+
+use crate::{
+    executor::{
+        Container, ContainerConfig, ExecutorError, Health, Phase,
+        docker::{DockerExecutor, container_state::task_of},
+    },
+    task_sockets::TaskSockets,
+};
+use bollard::models::{ContainerInspectResponse, Mount, MountType};
+use std::{io, path::Path};
+use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
+
+pub(crate) fn socket_mount(executor: &DockerExecutor, config: &ContainerConfig) -> Result<Option<Mount>, ExecutorError> {
+    match &executor.task_sockets {
+        _ if !config.has_service_account => Ok(None),
+        Some(sockets) if executor.client.is_local() => {
+            sockets.ensure_listening(config.task_id, false).map_err(|error| transient("create", error))?;
+            let source = Some(sockets.path(config.task_id).display().to_string());
+            let target = Some(TASK_SOCKET_TARGET.to_owned());
+            Ok(Some(Mount { typ: Some(MountType::BIND), source, target, read_only: Some(true), ..Mount::default() }))
+        }
+        _ => Err(ExecutorError::Rejected("a service account needs an engine on the agent's own host".into())),
+    }
+}
+
+/// Serves the container of a previous agent process. If the container cannot get the new socket, its task is replaced.
+pub(crate) async fn restore_socket(
+    executor: &DockerExecutor,
+    inspected: &ContainerInspectResponse,
+    container: &mut Container,
+) -> Result<(), ExecutorError> {
+    let Some((sockets, task)) = executor.task_sockets.as_ref().zip(task_of(inspected)) else { return Ok(()) };
+    let mut sources = inspected.mounts.iter().flatten().filter_map(|mount| mount.source.as_ref());
+    if matches!(container.phase, Phase::Exited(_)) || !sources.any(|source| Path::new(source) == sockets.path(task)) {
+        return Ok(());
+    }
+    let listening = sockets.ensure_listening(task, true);
+    let Phase::Running(running) = &mut container.phase else { return listening.map_err(|error| transient("create", error)) };
+    let mounted = match listening {
+        Ok(()) => sockets.ensure_mounted(task, container.id.as_str(), running.pid).await,
+        failed => failed,
+    };
+    // A job that has just exited must not count as failed.
+    if let Err(error) = mounted
+        && std::fs::read_link(format!("/proc/{}/ns/mnt", running.pid)).is_ok()
+    {
+        tracing::warn!(%task, %error, "could not give a running task the socket of its service account; the task will be replaced");
+        running.health = Health::StaleSocket;
+    }
+    Ok(())
+}
+
+pub(crate) fn remove_sockets(executor: &DockerExecutor, remove: impl FnOnce(&TaskSockets) -> io::Result<()>) -> Result<(), ExecutorError> {
+    executor.task_sockets.as_deref().map_or(Ok(()), remove).map_err(|error| transient("remove", error))
+}
+
+fn transient(verb: &str, source: io::Error) -> ExecutorError {
+    ExecutorError::Transient { what: format!("could not {verb} the socket of a service account: {source}"), source: Some(source.into()) }
+}

@@ -1,0 +1,377 @@
+//! Creates the engine network that backs a cluster network when the first local container needs it.
+//!
+//! Overlay networks use our network driver and the `null` IPAM driver. The managers assign the addresses, several agents can share one
+//! engine, and the engine's own subnets cannot conflict. The `null` driver rejects IPv6, so IPv6 is off on the engine network and our
+//! driver assigns IPv6 addresses itself.
+
+pub(super) mod driver_check;
+mod egress;
+pub(super) mod node_local;
+
+use super::{
+    DockerExecutor,
+    client::Engine,
+    container_state::is_task,
+    create_body::{NetworkSetup, endpoints},
+    restricted::networks::{HOST_NETWORK, hostname_scope},
+};
+use crate::{
+    executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
+    network::{EngineNetworks, OPTION_NETWORK, ObservedNetwork, ObservedNetworks, RESOLV_CONF, TaskNamespaces, resolver},
+    task_labels::LABEL_TASK_ID,
+};
+use bollard::{
+    errors::Error::DockerResponseServerError,
+    models::{
+        ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, Ipam, Network,
+        NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
+    },
+    query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions},
+};
+use node_local::LABEL_OWNER;
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    path::PathBuf,
+    sync::Mutex,
+    time::Duration,
+};
+use swarm_files::{Durability, FileMode, replace_file};
+use swarm_protocol::NodeNetwork;
+use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
+
+/// Time for the data plane to set up or reject a new network.
+const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A slower inspection only postpones the removal of stale endpoints.
+const BUSY_AFTER: Duration = Duration::from_secs(5);
+/// Marks the engine networks that back cluster networks.
+const LABEL: &str = "com.docker.swarm.network";
+/// Marks a further engine network of a cluster network, which only the restricted stack in its value uses.
+const LABEL_STACK: &str = "com.docker.swarm.network.stack";
+
+impl DockerExecutor {
+    /// Creates the engine networks and the `resolv.conf` that a container needs.
+    pub(super) async fn ensure_network_setup(&self, engine: &Engine, config: &ContainerConfig) -> Result<NetworkSetup, ExecutorError> {
+        let names = self.ensure_networks(engine, config).await?;
+        let default_network = egress::ensure_egress(self, engine, config).await?;
+        let Some(first) = config.attachments.first() else { return Ok(NetworkSetup { names, default_network, ..NetworkSetup::default() }) };
+        let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
+        let resolver = resolver(&config.spec, first.gateway.into(), &host_file);
+        let resolv_conf = match &resolver.file {
+            Some(content) => Some(self.write_resolv_conf(content).await?),
+            None => None,
+        };
+        Ok(NetworkSetup { names, default_network, resolver: Some(resolver), resolv_conf })
+    }
+
+    /// Rejects a container whose encrypted network this host cannot set up. There is no unencrypted fallback.
+    pub(super) async fn check_encrypted_networks(&self, config: &ContainerConfig) -> Result<(), ExecutorError> {
+        let Some(applied) = self.network_status_rx.get() else { return Ok(()) };
+        for attachment in config.attachments.iter().filter(|attachment| attachment.encrypted) {
+            let id = attachment.network.to_string();
+            let mut applied = applied.clone();
+            let status = applied.wait_for(|applied| applied.refused.contains_key(&id) || applied.present.contains(&id));
+            // A timeout has another cause than encryption. The network driver reports it when the container starts.
+            let Ok(Ok(status)) = tokio::time::timeout(NETWORK_READY_TIMEOUT, status).await else { continue };
+            if let Some(reason) = status.refused.get(&id) {
+                return Err(ExecutorError::Rejected(format!("network {}: {reason}", attachment.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Containers with the same content share one file, so the few files need no cleanup.
+    async fn write_resolv_conf(&self, content: &str) -> Result<PathBuf, ExecutorError> {
+        let mut hasher = DefaultHasher::new();
+        content.hash(&mut hasher);
+        let path = self.resolver_dir.join(format!("{:016x}-{}", hasher.finish(), content.len()));
+        if tokio::fs::read_to_string(&path).await.is_ok_and(|present| present == content) {
+            return Ok(path);
+        }
+        let dir = self.resolver_dir.clone();
+        let target = path.clone();
+        let content = content.to_owned();
+        let written = tokio::task::spawn_blocking(move || {
+            // Concurrent creations may write the same file.
+            static WRITE_LOCK: Mutex<()> = Mutex::new(());
+            let _writing = WRITE_LOCK.lock().expect("the lock is not poisoned");
+            std::fs::create_dir_all(dir)?;
+            replace_file(&target, content.as_bytes(), FileMode::Public, Durability::Unsynced)
+        });
+        let failed =
+            |source| ExecutorError::Transient { what: format!("could not write {}", path.display()), source: Some(Box::new(source)) };
+        written.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
+        Ok(path)
+    }
+
+    /// Returns the names of the engine networks in the order of the attachments.
+    async fn ensure_networks(&self, engine: &Engine, config: &ContainerConfig) -> Result<Vec<String>, ExecutorError> {
+        let mut names = Vec::new();
+        if config.network_count() == 0 {
+            return Ok(names);
+        }
+        // The engine allows duplicate names, so creations are serialized.
+        let _guard = self.network_lock.lock().await;
+        let present = self.list_networks(engine).await?;
+        for Attachment { network, name, internal, .. } in &config.attachments {
+            let stack = hostname_scope(config, *network);
+            let desired = DesiredNetwork { id: *network, name, internal: *internal, node_local: None, stack };
+            names.push(self.ensure_one(engine, desired, &present).await?);
+        }
+        for (id, network) in config.node_local.iter().filter_map(|a| Some((a.network, a.node_local.as_deref()?))) {
+            let desired = DesiredNetwork { id, name: &network.name, internal: network.internal, node_local: Some(network), stack: None };
+            names.push(self.ensure_one(engine, desired, &present).await?);
+        }
+        Ok(names)
+    }
+
+    async fn ensure_one(&self, engine: &Engine, desired: DesiredNetwork<'_>, present: &[Network]) -> Result<String, ExecutorError> {
+        let mut candidates = present
+            .iter()
+            .filter(|network| network.labels.as_ref().and_then(|labels| labels.get(LABEL_STACK)).map(String::as_str) == desired.stack);
+        let ours = candidates.find(|network| self.as_managed(network).is_some_and(|managed| managed.network == Some(desired.id)));
+        match ours.and_then(|network| network.name.clone()) {
+            Some(name) => Ok(name),
+            None if desired.node_local.is_some() => {
+                self.remove_predecessors(engine, desired.name, present).await;
+                self.create_uniquely_named(engine, desired, &self.list_networks(engine).await?).await
+            }
+            None => self.create_uniquely_named(engine, desired, present).await,
+        }
+    }
+
+    /// A removed node-local network of the same name would keep its subnet and its parent interface from the new one.
+    async fn remove_predecessors(&self, engine: &Engine, name: &str, present: &[Network]) {
+        let namesakes = present.iter().filter(|network| network.name.as_deref().and_then(|name| name.split('.').next()) == Some(name));
+        for old in namesakes.filter_map(|network| self.as_managed(network)).filter(|managed| managed.is_node_local) {
+            if let Err(error) = engine.docker().remove_network(&old.id).await {
+                tracing::info!(network = name, %error, "could not remove the previous network of this name");
+            }
+        }
+    }
+
+    async fn create_uniquely_named(
+        &self,
+        engine: &Engine,
+        desired: DesiredNetwork<'_>,
+        present: &[Network],
+    ) -> Result<String, ExecutorError> {
+        let is_other = |network: &Network, id: &str| network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id);
+        let is_name_free = desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
+        // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs its name.
+        if is_name_free && !self.is_in_swarm_mode(engine, present).await? {
+            let id = self.create_network(engine, &desired, desired.name).await?;
+            // Another agent may have created the same name concurrently. The engine then resolves neither network by name.
+            if !self.list_networks(engine).await?.iter().any(|network| is_other(network, &id)) {
+                return Ok(desired.name.to_owned());
+            }
+            engine.docker().remove_network(&id).await.map_err(|error| self.client.classify_error(engine, error))?;
+        }
+        // A local network, a removed cluster network, Docker's swarm or another agent has the name, so ours gets a unique suffix.
+        let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
+        let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
+        self.create_network(engine, &desired, &name).await?;
+        Ok(name)
+    }
+
+    /// Avoids `/info`, which runs several programs and would delay the first task of each network.
+    async fn is_in_swarm_mode(&self, engine: &Engine, present: &[Network]) -> Result<bool, ExecutorError> {
+        if present.iter().any(|network| network.scope.as_deref() == Some(SCOPE_SWARM)) {
+            return Ok(true);
+        }
+        match engine.docker().inspect_swarm().await {
+            Ok(_) => Ok(true),
+            // A worker and a locked manager respond with the same status as an engine outside a swarm, but with other advice.
+            Err(DockerResponseServerError { status_code, message }) => Ok(status_code == 503 && !message.contains("swarm init")),
+            Err(error) => Err(self.client.classify_error(engine, error)),
+        }
+    }
+
+    /// Returns the id of the new network.
+    async fn create_network(&self, engine: &Engine, desired: &DesiredNetwork<'_>, name: &str) -> Result<String, ExecutorError> {
+        let mut request = match desired.node_local {
+            Some(network) => node_local::create_request(network, &self.driver.name, &self.list_networks(engine).await?)?,
+            None => NetworkCreateRequest {
+                driver: Some(self.driver.name.clone()),
+                ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
+                ..NetworkCreateRequest::default()
+            },
+        };
+        (request.name, request.internal) = (name.to_owned(), Some(desired.internal));
+        request.options.get_or_insert_default().insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
+        request.labels.get_or_insert_default().insert(LABEL.to_owned(), desired.id.to_string());
+        request.labels.get_or_insert_default().extend(desired.stack.map(|stack| (LABEL_STACK.to_owned(), stack.to_owned())));
+        Ok(engine.docker().create_network(request).await.map_err(|error| self.client.classify_error(engine, error))?.id)
+    }
+
+    /// Does nothing if the container has already run.
+    pub(super) async fn connect_remaining_networks(
+        &self,
+        engine: &Engine,
+        config: &ContainerConfig,
+        names: &[String],
+        present: &ContainerInspectResponse,
+    ) -> Result<(), ExecutorError> {
+        let state = present.state.as_ref().and_then(|state| state.status);
+        if state != Some(ContainerStateStatusEnum::CREATED) {
+            return Ok(());
+        }
+        let settings = present.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+        let id = present.id.clone().unwrap_or_default();
+        for (name, endpoint) in endpoints(config, names) {
+            if settings.is_some_and(|networks| networks.contains_key(&name)) {
+                continue;
+            }
+            let request = NetworkConnectRequest { container: id.clone(), endpoint_config: Some(endpoint) };
+            engine.docker().connect_network(&name, request).await.map_err(|error| self.client.classify_error(engine, error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether no standalone container depends on the network. With `evict`, disconnects the running ones and returns true.
+    async fn release_network(&self, engine: &Engine, id: &str, evict: bool) -> Result<bool, ExecutorError> {
+        let networks = self.list_networks(engine).await?;
+        let Some(network) = networks.iter().find(|network| network.id.as_deref() == Some(id)) else { return Ok(true) };
+        let options = ListContainersOptionsBuilder::new().all(!evict).build();
+        let containers = engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(engine, error))?;
+        let mut dependents = containers.iter().filter(|container| depends_on(container, network));
+        if !evict {
+            return Ok(dependents.next().is_none());
+        }
+        // A container that was disconnected from its first network still names it as its network mode.
+        for container in dependents.filter(|container| is_connected(container, network)).filter_map(|container| container.id.clone()) {
+            tracing::info!(container, network = id, "disconnecting a container from a cluster network that this host removes");
+            let request = NetworkDisconnectRequest { container, force: Some(true) };
+            self.ignore_not_found(engine, engine.docker().disconnect_network(id, request).await)?;
+        }
+        Ok(true)
+    }
+
+    pub(super) async fn list_networks(&self, engine: &Engine) -> Result<Vec<Network>, ExecutorError> {
+        engine.docker().list_networks(None::<ListNetworksOptions>).await.map_err(|error| self.client.classify_error(engine, error))
+    }
+
+    /// Returns `None` unless this agent has created the network.
+    fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
+        let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER)) == Some(&self.driver.name);
+        if !is_node_local && network.driver.as_ref() != Some(&self.driver.name) {
+            return None;
+        }
+        let option = network.options.as_ref().and_then(|options| options.get(OPTION_NETWORK));
+        Some(ObservedNetwork { id: network.id.clone()?, network: option.and_then(|id| NetworkId::parse(id).ok()), is_node_local })
+    }
+}
+
+impl TaskNamespaces for DockerExecutor {
+    fn observe_namespace(&self, task: TaskId) -> ExecutorFuture<'_, Option<PathBuf>> {
+        Box::pin(async move {
+            let engine = self.client.engine().await?;
+            // The list has the newest container first. The containers of a committed image inherit the label.
+            let Some(listed) = self.list(format!("{LABEL_TASK_ID}={task}"), |_| true).await?.pop() else { return Ok(None) };
+            let Some(inspected) = self.client.inspect_container(&engine, listed.id.as_str()).await? else { return Ok(None) };
+            let is_running = inspected.state.is_some_and(|state| state.running == Some(true));
+            let mode = inspected.host_config.and_then(|config| config.network_mode).unwrap_or_default();
+            // The rules of a primary cover its sidecars, and the engine removes the links when the primary ends.
+            let has_own_namespace = mode != HOST_NETWORK && !mode.starts_with("container:");
+            let path = inspected.network_settings.and_then(|settings| settings.sandbox_key).unwrap_or_default();
+            Ok((is_running && has_own_namespace).then(|| path.into()))
+        })
+    }
+}
+
+impl EngineNetworks for DockerExecutor {
+    fn observe(&self) -> ExecutorFuture<'_, ObservedNetworks> {
+        Box::pin(async {
+            let engine = self.client.engine().await?;
+            let present = self.list_networks(&engine).await?;
+            let egress_bridges = egress::select_egress_bridges(self, &present);
+            let networks: Vec<_> = present.iter().filter_map(|network| self.as_managed(network)).collect();
+            if networks.is_empty() {
+                return Ok(ObservedNetworks { egress_bridges, ..ObservedNetworks::default() });
+            }
+            let options = ListContainersOptionsBuilder::new().all(true).build();
+            let containers =
+                engine.docker().list_containers(Some(options)).await.map_err(|error| self.client.classify_error(&engine, error))?;
+            // The engine still lists the endpoints of containers that exited while it was down.
+            let ended = |state| matches!(state, Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD));
+            let live = containers.into_iter().filter(|container| !ended(container.state));
+            let settings = live.filter_map(|container| container.network_settings?.networks).flatten();
+            let on_ours = settings.filter(|(_, endpoint)| networks.iter().any(|n| endpoint.network_id.as_ref() == Some(&n.id)));
+            let endpoints = on_ours.filter_map(|(_, endpoint)| endpoint.endpoint_id).collect();
+            Ok(ObservedNetworks { networks, endpoints, egress_bridges })
+        })
+    }
+
+    /// The engine holds the lock of a container during such an operation, and an inspection waits for that lock.
+    fn has_busy_container(&self) -> ExecutorFuture<'_, bool> {
+        Box::pin(async {
+            let engine = self.client.engine().await?;
+            let list = engine.docker().list_containers(Some(ListContainersOptionsBuilder::new().all(true).build())).await;
+            for id in list.map_err(|error| self.client.classify_error(&engine, error))?.into_iter().filter_map(|container| container.id) {
+                let Ok(inspected) = tokio::time::timeout(BUSY_AFTER, self.client.inspect_container(&engine, &id)).await else {
+                    return Ok(true);
+                };
+                inspected?;
+            }
+            Ok(false)
+        })
+    }
+
+    fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String> {
+        Box::pin(async move {
+            let engine = self.client.engine().await?;
+            let _guard = self.network_lock.lock().await;
+            let present = self.list_networks(&engine).await?;
+            let desired = DesiredNetwork {
+                id: network.id,
+                name: &network.name,
+                internal: network.internal,
+                node_local: network.node_local(),
+                stack: None,
+            };
+            self.ensure_one(&engine, desired, &present).await
+        })
+    }
+
+    fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf> {
+        Box::pin(self.write_resolv_conf(content))
+    }
+
+    fn remove_network<'a>(&'a self, id: &'a str, is_needed: &'a (dyn Fn() -> bool + Sync), evict: bool) -> ExecutorFuture<'a, bool> {
+        Box::pin(async move {
+            let engine = self.client.engine().await?;
+            // The lock excludes a concurrent creation that is about to reuse this network.
+            let _guard = self.network_lock.lock().await;
+            // The order matters: `is_needed` stays true until the engine lists the new container.
+            if is_needed() || !self.release_network(&engine, id, evict).await? {
+                return Ok(false);
+            }
+            self.ignore_not_found(&engine, engine.docker().remove_network(id).await).map(|()| true)
+        })
+    }
+}
+
+#[derive(Clone, Copy)]
+struct DesiredNetwork<'a> {
+    id: NetworkId,
+    name: &'a str,
+    internal: bool,
+    /// See [`LABEL_STACK`].
+    stack: Option<&'a str>,
+    node_local: Option<&'a swarm_types::Network>,
+}
+
+/// Whether the container is standalone and is attached to the network, or will be when it starts.
+pub(super) fn depends_on(container: &ContainerSummary, network: &Network) -> bool {
+    let mode = container.host_config.as_ref().and_then(|config| config.network_mode.as_ref());
+    !is_task(container) && (is_connected(container, network) || names_network(mode, network))
+}
+
+fn is_connected(container: &ContainerSummary, network: &Network) -> bool {
+    let mut endpoints = container.network_settings.iter().filter_map(|settings| settings.networks.as_ref()).flatten();
+    // For a container that never ran, the engine reports only the network's name.
+    endpoints.any(|(name, endpoint)| names_network(Some(name), network) || names_network(endpoint.network_id.as_ref(), network))
+}
+
+fn names_network(text: Option<&String>, network: &Network) -> bool {
+    text.is_some() && (text == network.name.as_ref() || text == network.id.as_ref())
+}

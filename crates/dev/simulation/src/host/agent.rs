@@ -1,0 +1,207 @@
+//! Runs the real agent session and worker on a simulated engine and network.
+
+use super::{engine::Engine, kernel::Kernel};
+use crate::{
+    net::Connector,
+    topology::{identity, node_id},
+};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::{StreamExt, future::BoxFuture};
+use http::{Request, StatusCode};
+use std::{
+    io,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use swarm_agent::{
+    executor::{ContainerId, Executor},
+    network::NetworkConfig,
+    session::{Dialer, Session, SessionState, SessionStream, UsageSource, machine::SessionEnd},
+    worker::{WorkerConfig, WorkerHandle},
+};
+use swarm_pki::StateIndex;
+use swarm_protocol::{
+    Generation, NodeConfig, paths,
+    usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
+};
+use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+
+/// Small enough that the services can fill a node.
+pub(crate) const NANO_CPUS: i64 = 4_000_000_000;
+const MEMORY_BYTES: i64 = 16 << 30;
+/// Limits the queued chunks, as a real connection does.
+const SEND_QUEUE: usize = 16;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PersistedState {
+    pub(crate) managers: Vec<RemoteManager>,
+    pub(crate) fallback_addrs: Vec<String>,
+    pub(crate) orders: Generation,
+}
+
+/// The handles through which the checks observe a running agent.
+#[derive(Clone)]
+pub(crate) struct RunningAgent {
+    pub(crate) orders: watch::Receiver<Option<NodeConfig>>,
+    pub(crate) session: watch::Receiver<SessionState>,
+    pub(crate) worker: WorkerHandle,
+    pub(crate) network_config: watch::Receiver<NetworkConfig>,
+}
+
+#[derive(Clone)]
+pub(crate) struct AgentSetup {
+    pub(crate) host_index: usize,
+    pub(crate) connector: Connector,
+    pub(crate) engine: Engine,
+    pub(crate) kernel: Kernel,
+    /// The usage of each running task.
+    pub(crate) task_nano_cpus: Arc<AtomicU64>,
+    pub(crate) persisted: Arc<Mutex<PersistedState>>,
+    /// The address of the manager on the same host, while there is one.
+    pub(crate) local_manager: watch::Receiver<Vec<String>>,
+    pub(crate) running: Arc<Mutex<Option<RunningAgent>>>,
+    /// Enables [`crate::bug::Bug::NervousAgent`].
+    pub(crate) stops_on_session_loss: bool,
+}
+
+/// Runs until the process is killed.
+pub(crate) async fn run(setup: AgentSetup, has_gpu: bool) {
+    let usage_source = Arc::new(setup.clone());
+    let hostname = format!("node-{}", setup.host_index);
+    let (network_config, network_config_rx) = watch::channel(NetworkConfig::Unknown);
+    let (applied_generation, applied_generation_rx) = watch::channel(Generation::default());
+    let config = WorkerConfig {
+        dir: None,
+        node_id: node_id(setup.host_index),
+        hostname: hostname.clone(),
+        prefer_offline_images: true,
+        networks: Arc::new(network_config),
+    };
+    let worker = WorkerHandle::open(config, setup.engine.executor()).await.expect("a worker without records opens");
+    let description = NodeDescription {
+        hostname,
+        platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
+        resources: Resources { nano_cpus: NANO_CPUS, memory_bytes: MEMORY_BYTES, ..Resources::default() },
+        devices: Vec::from_iter(has_gpu.then(|| NodeDevice { name: "sim/gpu=uuid".into(), aliases: vec!["sim/gpu=0".into()] })),
+        ..NodeDescription::default()
+    };
+    let persisted = setup.persisted.lock().expect("the lock is not poisoned").clone();
+    let (managers, managers_rx) = watch::channel(persisted.managers);
+    let (_description, description_rx) = watch::channel(Some(description));
+    let orders = Arc::new(watch::Sender::new(None));
+    let state = Arc::new(watch::Sender::new(SessionState::default()));
+    let running = RunningAgent {
+        orders: orders.subscribe(),
+        session: state.subscribe(),
+        worker: worker.clone(),
+        network_config: network_config_rx.clone(),
+    };
+    *setup.running.lock().expect("the lock is not poisoned") = Some(running.clone());
+    let session = Session {
+        node_id: node_id(setup.host_index),
+        data_path_addr: None,
+        tunnel: None,
+        applied_generation: Some(applied_generation_rx),
+        network_inspector: None,
+        tasks: worker,
+        log_subscriptions_tx: None,
+        stream_calls_tx: None,
+        usage_source: Some(usage_source),
+        image_server: None,
+        dialer: Arc::new(SimulatedDialer(setup.connector)),
+        managers: managers_rx,
+        hint_rx: None,
+        stored_fallback_addrs: persisted.fallback_addrs,
+        local_manager_addrs: setup.local_manager,
+        description: description_rx,
+        node_config: orders,
+        stored_config_generation: persisted.orders,
+        state,
+        stop: CancellationToken::new(),
+    };
+    if setup.stops_on_session_loss {
+        tokio::spawn(stop_container_on_session_loss(running.session, setup.engine));
+    }
+    tokio::join!(
+        session.run(),
+        persist_managers(running.orders, managers, &setup.persisted),
+        setup.kernel.follow(network_config_rx, applied_generation)
+    );
+}
+
+/// Saves the manager list from each update, so that it survives a restart.
+async fn persist_managers(
+    mut orders: watch::Receiver<Option<NodeConfig>>,
+    managers: watch::Sender<Vec<RemoteManager>>,
+    persisted: &Mutex<PersistedState>,
+) {
+    while orders.changed().await.is_ok() {
+        let Some(orders) = orders.borrow_and_update().clone() else { continue };
+        let mut persisted = persisted.lock().expect("the lock is not poisoned");
+        persisted.orders = orders.generation;
+        if !orders.managers.is_empty() {
+            persisted.managers.clone_from(&orders.managers);
+            persisted.fallback_addrs.clone_from(&orders.fallback_addrs);
+            managers.send_if_modified(|known| {
+                let changed = *known != orders.managers;
+                known.clone_from(&orders.managers);
+                changed
+            });
+        }
+    }
+}
+
+async fn stop_container_on_session_loss(mut session: watch::Receiver<SessionState>, engine: Engine) {
+    while session.wait_for(|s| s.manager.is_some()).await.is_ok() && session.wait_for(|s| s.manager.is_none()).await.is_ok() {
+        if let Some(task) = engine.running().first() {
+            engine.executor().stop(&ContainerId::new(task.as_str()), Duration::ZERO).await.expect("it stops");
+        }
+    }
+}
+
+struct SimulatedDialer(Connector);
+
+impl Dialer for SimulatedDialer {
+    fn open<'a>(&'a self, addr: &'a str, first: Bytes) -> BoxFuture<'a, Result<SessionStream, SessionEnd>> {
+        Box::pin(async move {
+            let (outgoing, queue) = mpsc::channel(SEND_QUEUE);
+            outgoing.try_send(first).expect("the queue is new");
+            let body = Body::from_stream(ReceiverStream::new(queue).map(Ok::<_, io::Error>));
+            let request = Request::post(paths::SESSION).body(body).expect("a request");
+            let response = self.0.send_one(addr, request).await.map_err(|error| SessionEnd::TryAnotherManager(error.to_string()))?;
+            if response.status() == StatusCode::FORBIDDEN {
+                return Err(SessionEnd::Removed);
+            }
+            let incoming = response.into_body().into_data_stream().map(|chunk| chunk.map_err(|error| error.to_string()));
+            Ok(SessionStream { outgoing, incoming: incoming.boxed() })
+        })
+    }
+}
+
+pub(crate) fn connector(net: &crate::net::Net, host_index: usize) -> Connector {
+    let peer = swarm_pki::Peer::Worker(identity(host_index, swarm_pki::Role::Worker, StateIndex::default()));
+    Connector { net: net.clone(), host: crate::topology::host_ip(host_index), peer }
+}
+
+impl UsageSource for AgentSetup {
+    fn sample(&self) -> BoxFuture<'_, Option<UsageReport>> {
+        let usage = ResourceUsage { nano_cpus: self.task_nano_cpus.load(Ordering::Relaxed), memory_bytes: 0 };
+        let tasks = self.engine.running().into_iter().map(|task| (task, usage)).collect();
+        Box::pin(std::future::ready(Some(UsageReport { tasks, ..UsageReport::default() })))
+    }
+
+    fn sample_selection(&self, _: UsageSelection) -> BoxFuture<'_, Option<UsageReport>> {
+        self.sample()
+    }
+
+    fn volumes(&self) -> Option<Arc<VolumeList>> {
+        None
+    }
+}

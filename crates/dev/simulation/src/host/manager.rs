@@ -1,0 +1,261 @@
+//! Runs the real manager modules, wired as in the daemon, on a simulated disk and network.
+
+use super::{disk::Disk, volumes::SimulatedVolumes};
+use crate::{
+    bug::Bug,
+    net::{Connector, Delivery, Net},
+    oracle::Oracle,
+    topology::{addr, cluster_id, host_ip, identity, node_id},
+};
+use axum::{Router, body::Body};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+use swarm_manager::{
+    api, ca,
+    call::PeerAddr,
+    controllers::{self, HintSender},
+    dispatcher::{Dispatcher, Timing},
+    leader_client::LeaderClient,
+    logs::Logs,
+    loops::Loops,
+    peer::Peers,
+    raft::{Member, RaftNode, Tuning, membership::Membership, routes::RaftRoutes},
+    server::{self, Handlers},
+    store::{Leadership, Store},
+};
+use swarm_pki::{Peer, StateIndex};
+use swarm_protocol::{ErrorCode, RaftJoinRequest, paths};
+use swarm_raftlog::{Keys, RaftLog};
+use swarm_rpc::RpcError;
+use swarm_state::{Batch, Change, Cluster, Node, Object};
+use swarm_types::{Actor, Availability, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
+use tokio::sync::watch;
+use tower::ServiceExt;
+
+const JOIN_RETRY: Duration = Duration::from_millis(500);
+
+/// The handles through which the checks observe a running manager.
+#[derive(Clone)]
+pub(crate) struct RunningManager {
+    pub(crate) raft: RaftNode,
+    pub(crate) store: Store,
+}
+
+#[derive(Clone)]
+pub(crate) struct ManagerSetup {
+    /// `None` follows the cluster spec.
+    pub(crate) heartbeat_period: Option<Duration>,
+    /// The first value of the setting. The API cannot change it, because the simulated cluster has no CA.
+    pub(crate) host_access: Option<bool>,
+    pub(crate) host_index: usize,
+    pub(crate) raft_id: u64,
+    /// The state in which the node's certificate was issued.
+    pub(crate) certificate_from: StateIndex,
+    pub(crate) disk: Disk,
+    pub(crate) dir: PathBuf,
+    pub(crate) net: Net,
+    pub(crate) oracle: Oracle,
+    pub(crate) bug: Option<Bug>,
+    /// The addresses of the managers to join through.
+    pub(crate) join: Vec<String>,
+    /// Set only for the manager that creates the cluster: the host index and role of every other node.
+    pub(crate) initial_nodes: Option<Vec<(usize, Role)>>,
+    pub(crate) running: Arc<Mutex<Option<RunningManager>>>,
+    /// Set once the manager is a Raft member. Replaces the daemon's member file.
+    pub(crate) joined: Arc<Mutex<bool>>,
+    /// Set once the manager was removed from Raft. Replaces the daemon's exit code.
+    pub(crate) removed: Arc<Mutex<bool>>,
+    pub(crate) volumes: Arc<SimulatedVolumes>,
+}
+
+/// Runs until the process is killed.
+pub(crate) async fn run(setup: ManagerSetup) {
+    let host_index = setup.host_index;
+    let own = addr(host_index);
+    let mut deliveries = setup.net.listen(&own);
+    let identity = identity(host_index, swarm_pki::Role::Manager, setup.certificate_from);
+    let connector = Connector { net: setup.net.clone(), host: host_ip(host_index), peer: Peer::Manager(identity) };
+    let peers = Arc::new(Peers::with_transport(Arc::new(connector)));
+    let keys = Keys::open(&setup.dir, None).expect("keys");
+    let disk = setup.disk.clone();
+    let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
+    // Small values, so that a short run includes snapshots and log purges.
+    let tuning = Tuning {
+        snapshot_interval: 60,
+        snapshot_interval_bytes: 40_000,
+        entries_for_slow_followers: 20,
+        bytes_for_slow_followers: 10_000,
+        ..Tuning::default()
+    };
+    let raft = RaftNode::open_on(log, &setup.dir, &keys, setup.raft_id, Arc::clone(&peers), &tuning).await.expect("consensus");
+    if *setup.joined.lock().expect("the lock is not poisoned") {
+        raft.suspend();
+    }
+    let store = raft.store();
+    let membership = Membership::new(raft.clone());
+    let leader_client = Arc::new(LeaderClient::new(store.clone(), Arc::clone(&peers), node_id(host_index), membership.clone()));
+    let timing = Timing { period: setup.heartbeat_period };
+    let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&leader_client) as Arc<_>, timing);
+    leader_client.set_dispatcher(dispatcher.clone());
+    let logs = Logs::new(store.clone(), Arc::clone(&leader_client) as Arc<_>);
+    let context = api::Context::new(
+        setup.bug.map_or_else(|| store.clone(), |bug| bug.store(&store)),
+        Arc::clone(&leader_client) as Arc<_>,
+        node_id(host_index),
+        swarm_manager::events::EventLog::default(),
+        logs.clone(),
+    );
+    let docker_api = api::router(context.clone());
+    let controllers = controllers::Dependencies {
+        context: context.clone(),
+        dispatcher: dispatcher.clone(),
+        usage_link: Arc::clone(&leader_client) as Arc<_>,
+        copier: Arc::clone(&setup.volumes) as Arc<_>,
+        hint_sender: HintSender {
+            addresses_rx: watch::Sender::default().subscribe(),
+            certified_epoch: Arc::new(|| 0),
+            send: |_, _| Ok(()),
+        },
+        planner_metrics: Default::default(),
+    };
+    let handlers = Handlers {
+        raft: RaftRoutes { node: raft.clone(), membership: membership.clone(), node_id: node_id(host_index) },
+        ca: ca::Authority::new(store.clone(), Arc::clone(&peers), setup.raft_id),
+        dispatcher,
+        logs,
+        streams: swarm_manager::node_streams::NodeStreams::new(store.clone(), Arc::clone(&leader_client) as Arc<_>, Default::default()),
+        api: docker_api.clone(),
+        port: api::Port::new(context),
+        store: store.clone(),
+        cluster_id: cluster_id().to_string(),
+        node_id: node_id(host_index),
+    };
+    let router = server::router(&handlers);
+    tokio::spawn(setup.oracle.clone().watch(host_index, store.subscribe()));
+    controllers.start_controllers(&Loops::default(), &store);
+    tokio::spawn(membership.run_reconciler());
+    tokio::spawn(run_membership(setup.clone(), raft.clone(), Arc::clone(&peers)));
+    *setup.running.lock().expect("the lock is not poisoned") = Some(RunningManager { raft: raft.clone(), store });
+    tokio::spawn(panic_on_failure(host_index, raft));
+    while let Some(delivery) = deliveries.recv().await {
+        tokio::spawn(serve(delivery, router.clone(), docker_api.clone(), setup.net.clone(), host_ip(host_index)));
+    }
+}
+
+/// The simulation never corrupts a disk, so any failure of the log or of Raft is a bug.
+async fn panic_on_failure(host_index: usize, raft: RaftNode) {
+    let reason = raft.failed().await;
+    panic!("manager {host_index} failed: {reason}");
+}
+
+/// Routes the requests of nodes to port 2377 and those of clients to the Engine API.
+async fn serve(delivery: Delivery, port: Router, docker_api: Router, net: Net, own: String) {
+    let Delivery { from, peer, mut request, response_tx } = delivery;
+    // Like TLS, drop the connection if the peer's certificate has expired by this host's clock.
+    if peer.identity().is_some_and(|identity| identity.not_after < SystemTime::now()) {
+        return;
+    }
+    let is_client = matches!(peer, Peer::Anonymous);
+    request.extensions_mut().insert(peer);
+    // Clients have no IP address.
+    let ip = from.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    request.extensions_mut().insert(PeerAddr(SocketAddr::new(ip, 1)));
+    let is_stream = request.uri().path() == paths::SESSION;
+    let router = if is_client { docker_api } else { port };
+    let Ok(response) = router.oneshot(request).await;
+    let (parts, body) = response.into_parts();
+    let body = if is_stream {
+        net.stream_body(body, &own, &from)
+    } else {
+        match axum::body::to_bytes(body, usize::MAX).await {
+            Ok(bytes) => Body::from(bytes),
+            Err(_) => return,
+        }
+    };
+    // The caller may have timed out.
+    let _ = response_tx.send(http::Response::from_parts(parts, body));
+}
+
+/// Joins Raft if necessary, then waits until this manager is removed.
+async fn run_membership(setup: ManagerSetup, raft: RaftNode, peers: Arc<Peers>) {
+    let is_member = *setup.joined.lock().expect("the lock is not poisoned");
+    let is_member = if is_member { raft.resume_if_member().await } else { become_member(&setup, &raft, &peers).await };
+    if is_member {
+        wait_until_removed(raft).await;
+    }
+    *setup.removed.lock().expect("the lock is not poisoned") = true;
+}
+
+/// Returns `false` if the node was demoted in the meantime.
+async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> bool {
+    let own = addr(setup.host_index);
+    if let Some(others) = &setup.initial_nodes {
+        raft.initialize(Member { node_id: node_id(setup.host_index), addr: own.clone() }).await.expect("a group of one");
+        let store = raft.store();
+        store.leadership().wait_for(Leadership::is_own).await.expect("consensus");
+        if store.state().cluster().is_none() {
+            let batch = Batch {
+                by: Actor::Operator,
+                guards: vec![],
+                changes: first_objects(setup.host_index, setup.raft_id, &own, others, setup.host_access),
+            };
+            store.propose(batch).await.expect("the cluster is stored");
+        }
+    } else {
+        let request = RaftJoinRequest { node_id: node_id(setup.host_index), raft_id: setup.raft_id, addr: own };
+        let mut targets = setup.join.clone();
+        loop {
+            let first = targets.remove(0);
+            match peers.call::<_, String>(&first, paths::RAFT_JOIN, &request).await {
+                Ok(_) => break,
+                Err(RpcError::Status { code: Some(ErrorCode::NodeDemoted), .. }) => return false,
+                Err(RpcError::Status { leader: Some(leader), .. }) => targets.insert(0, leader),
+                Err(_) => {}
+            }
+            targets.push(first);
+            let unknown = Vec::from_iter(raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)));
+            targets.extend(unknown);
+            tokio::time::sleep(JOIN_RETRY).await;
+        }
+    }
+    raft.until_member().await.expect("consensus");
+    *setup.joined.lock().expect("the lock is not poisoned") = true;
+    true
+}
+
+async fn wait_until_removed(raft: RaftNode) {
+    tokio::select! {
+        () = raft.until_removal_confirmed() => {}
+        expelled = raft.until_removal_applied() => expelled.expect("consensus"),
+    }
+}
+
+fn first_objects(founder: usize, raft_id: u64, addr: &str, others: &[(usize, Role)], host_access: Option<bool>) -> Vec<Change> {
+    let now = Timestamp::from_system(SystemTime::now());
+    let api = Swarm {
+        id: cluster_id(),
+        version: Version::default(),
+        created_at: now,
+        updated_at: now,
+        spec: swarm_types::validate::complete_swarm(SwarmSpec { host_access, ..SwarmSpec::default() }),
+        tls_info: TlsInfo::default(),
+        root_rotation_in_progress: false,
+        data_path_port: 4789,
+        default_addr_pool: vec![],
+        subnet_size: 24,
+        join_tokens: None,
+    };
+    let cluster = Cluster::new(api, String::new());
+    let first = ca::first_node(node_id(founder), raft_id, addr, Availability::Active, now);
+    let mut changes = vec![Change::create(Object::Cluster(Arc::new(cluster))), Change::create(Object::Node(Arc::new(first)))];
+    for (host_index, role) in others {
+        let mut node: Node = ca::first_node(node_id(*host_index), 0, "", Availability::Active, now);
+        (node.raft_id, node.manager_addr, node.role, node.api.spec.role) = (None, None, *role, *role);
+        changes.push(Change::create(Object::Node(Arc::new(node))));
+    }
+    changes
+}

@@ -1,0 +1,182 @@
+//! Parses each task template once into the requirements and restart rules that the planner uses.
+
+use super::{
+    constraint::{Constraint, SpreadKey, parse_constraints},
+    defaults::{RESTART_DELAY, STOP_GRACE, duration},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use swarm_state::{IdMap, Node, Task};
+use swarm_types::{
+    GenericResource, IdSource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, ServiceId, ServiceSpec, SharedSpec,
+    SpecId, TaskSpec, deploy::PayloadVersions, host_access::HostSettings,
+};
+
+/// The scheduler recurses once for each placement preference, and ignores those beyond this number.
+pub const PREFERENCES_MAX: usize = 16;
+
+/// A parsed task template. The CPU, memory and generic amounts are reservations.
+#[derive(Debug)]
+pub(crate) struct Template {
+    pub(crate) spec: Arc<SharedSpec>,
+    pub(crate) restart: RestartRules,
+    pub(crate) stop_grace: Duration,
+    pub(crate) nano_cpus: i64,
+    pub(crate) memory_bytes: i64,
+    pub(crate) generic: GenericRequest,
+    /// `None` unless a task needs devices for itself.
+    pub(crate) devices: Option<Box<HostSettings>>,
+    /// Host-mode ports with a fixed number.
+    pub(crate) host_ports: Vec<HostPort>,
+    /// `None` if a constraint is malformed. No node fits in that case.
+    constraints: Option<Vec<Constraint>>,
+    /// The limit per node. Zero means unlimited.
+    pub(crate) max_replicas: u64,
+    pub(crate) platforms: Vec<Platform>,
+    pub(crate) volume_drivers: Vec<String>,
+    pub(crate) log_driver: Option<String>,
+    pub(crate) spread: Vec<SpreadKey>,
+}
+
+pub(crate) type HostPort = (PortProtocol, u32);
+
+/// A restart policy with its defaults filled in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RestartRules {
+    pub(crate) condition: RestartCondition,
+    pub(crate) delay: Duration,
+    /// Zero means unlimited.
+    pub(crate) max_attempts: u64,
+    /// Zero means that attempts never expire.
+    pub(crate) window: Duration,
+}
+
+impl RestartRules {
+    fn of(template: &TaskSpec) -> Self {
+        let policy = template.restart_policy.clone().unwrap_or_default();
+        Self {
+            condition: policy.condition,
+            delay: duration(policy.delay).unwrap_or(RESTART_DELAY),
+            max_attempts: policy.max_attempts.unwrap_or(0),
+            window: duration(policy.window).unwrap_or_default(),
+        }
+    }
+}
+
+impl Template {
+    pub(crate) fn new(spec: Arc<SharedSpec>) -> Self {
+        let template = &spec.template;
+        let reserved = template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
+        let placement = template.placement.clone().unwrap_or_default();
+        let ports = spec.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let host = HostSettings::of(&spec.service_labels);
+        let log_driver = template.log_driver.as_ref().map(|d| d.name.clone());
+        Self {
+            restart: RestartRules::of(template),
+            stop_grace: duration(template.container_spec.as_ref().and_then(|c| c.stop_grace_period)).unwrap_or(STOP_GRACE),
+            nano_cpus: reserved.nano_cpus,
+            memory_bytes: reserved.memory_bytes,
+            generic: GenericRequest::of(&reserved.generic_resources),
+            devices: (host.gpus.is_some() || host.counted_devices().next().is_some()).then(|| Box::new(host)),
+            host_ports: ports
+                .iter()
+                .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
+                .map(|p| (p.protocol, p.published_port))
+                .collect(),
+            constraints: parse_constraints(&placement.constraints).ok(),
+            max_replicas: placement.max_replicas,
+            platforms: placement.platforms,
+            volume_drivers: volume_drivers(template),
+            log_driver: log_driver.filter(|name| !name.is_empty()),
+            spread: placement
+                .preferences
+                .iter()
+                .take(PREFERENCES_MAX)
+                .filter_map(|p| p.spread.as_ref().and_then(|s| SpreadKey::parse(&s.spread_descriptor)))
+                .collect(),
+            spec,
+        }
+    }
+
+    /// Whether the node satisfies all constraints.
+    pub(crate) fn fits(&self, node: &Node) -> bool {
+        self.constraints.as_ref().is_some_and(|all| all.iter().all(|c| c.matches(node)))
+    }
+}
+
+/// The generic resources of a reservation.
+#[derive(Debug, Default)]
+pub(crate) struct GenericRequest {
+    /// The sum for each kind.
+    pub(crate) counts: BTreeMap<String, i64>,
+    /// Kinds and names.
+    pub(crate) named: BTreeSet<(String, String)>,
+}
+
+impl GenericRequest {
+    pub(crate) fn of(resources: &[GenericResource]) -> Self {
+        let mut request = Self::default();
+        for resource in resources.iter().cloned() {
+            match resource {
+                GenericResource::Discrete { kind, value } => {
+                    let sum = request.counts.entry(kind).or_default();
+                    *sum = sum.saturating_add(value);
+                }
+                GenericResource::Named { kind, value } => request.named.extend([(kind, value)]),
+            }
+        }
+        request
+    }
+}
+
+fn volume_drivers(template: &TaskSpec) -> Vec<String> {
+    let mounts = template.container_spec.as_ref().map_or(&[][..], |c| &c.mounts);
+    mounts
+        .iter()
+        .filter(|m| m.kind == MountType::Volume)
+        .filter_map(|m| m.volume_options.as_ref()?.driver_config.as_ref())
+        .map(|driver| driver.name.clone())
+        .filter(|name| !name.is_empty() && name != "local")
+        .collect()
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Templates(IdMap<SpecId, Arc<Template>>);
+
+impl Templates {
+    pub(crate) fn get(&self, id: SpecId) -> Option<&Arc<Template>> {
+        self.0.get(&id)
+    }
+
+    pub(crate) fn insert(&mut self, spec: &Arc<SharedSpec>) {
+        self.0.insert(spec.id, Arc::new(Template::new(Arc::clone(spec))));
+    }
+
+    pub(crate) fn remove(&mut self, id: SpecId) {
+        self.0.remove(&id);
+    }
+}
+
+pub(crate) fn violates_own_placement(task: &Task, node: &Node, templates: &Templates) -> bool {
+    templates.get(task.spec).is_some_and(|template| !template.fits(node))
+}
+
+pub(crate) fn new_template(
+    service: ServiceId,
+    spec: &ServiceSpec,
+    payload_versions: &PayloadVersions,
+    ids: &mut dyn IdSource,
+) -> SharedSpec {
+    SharedSpec {
+        id: SpecId::from_random(ids.random()),
+        service_id: Some(service),
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone(),
+        template: spec.task_template.clone(),
+        endpoint: spec.endpoint_spec.clone(),
+        payload_versions: payload_versions.clone(),
+    }
+}

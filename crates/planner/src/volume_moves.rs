@@ -1,0 +1,150 @@
+//! Starts a move, and stores the results of its copy passes.
+
+use crate::{
+    predicates::{is_live, is_ready},
+    scheduler::volumes::TargetCheck,
+    volumes::{
+        commands::{VolumeError, idle_volume, select_copy, transfer_slots},
+        mounts::{group_users, hostname, slot_volumes},
+        records::VolumeRecords,
+    },
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeMove};
+use swarm_types::{IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, volumes::MovePhase};
+
+/// Each move passes its data through the leader. A further one is refused.
+const ACTIVE_MOVES_MAX: usize = 8;
+/// The clients of the last moves may still read their results.
+const ENDED_MOVES_MAX: usize = 32;
+/// A node writes a part of the error.
+const ERROR_CHARS_MAX: usize = 1000;
+
+/// Starts to move a volume, together with all volumes that its users have on that node. Without a `target`, the scheduler chooses one.
+pub fn start_move(
+    state: &State,
+    name: &str,
+    from: &str,
+    target: Option<&Node>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<(VolumeMove, Vec<Change>), VolumeError> {
+    let volume = idle_volume(state, name)?;
+    let source = select_copy(state, volume, from, "from")?;
+    if state.node(source).is_none_or(|node| node.api.status.state != NodeState::Ready) {
+        return Err(VolumeError::NotReady(volume.copies[&source].hostname.clone()));
+    }
+    if state.volumes().active_moves().count() >= ACTIVE_MOVES_MAX {
+        return Err(VolumeError::TooManyMoves(ACTIVE_MOVES_MAX));
+    }
+    let (volumes, successors) = moving_group(state, name, source, now)?;
+    require_no_global_user(state, &volumes, source)?;
+    let mut placement = TargetCheck::new(state);
+    let candidates = placement.nodes_by_load();
+    let mut check = |node: &Node| check_target(state, &volumes, node).and_then(|()| placement.check(&successors, node));
+    let target = match target {
+        Some(target) if target.id() == source => {
+            return Err(VolumeError::Occupied { volume: name.to_owned(), node: hostname(state, source) });
+        }
+        Some(target) => check(target).map(|()| target)?,
+        None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
+    };
+    // The clock keeps the attempts in order after the restore of an older state.
+    let by_clock = u64::try_from(now.since(Timestamp::default()).as_millis()).unwrap_or_default();
+    let volume_move = VolumeMove {
+        id: VolumeMoveId::from_random(ids.random()),
+        version: Version::default(),
+        attempt: state.volumes().moves().map(|earlier| earlier.attempt + 1).fold(by_clock, u64::max),
+        volumes,
+        source,
+        target: target.id(),
+        phase: MovePhase::Copying,
+        phase_since: now,
+        error: String::new(),
+        started_at: now,
+    };
+    let mut records = VolumeRecords::new(state);
+    // Even a failed move must not let a task continue without its data.
+    volume_move.volumes.iter().for_each(|name| records.edit(name).is_pinned = true);
+    records.put_move(volume_move.clone());
+    let mut changes = records.changes();
+    let mut ended: Vec<_> = state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
+    ended.sort_by_key(|earlier| std::cmp::Reverse(earlier.version));
+    changes.extend(ended.into_iter().skip(ENDED_MOVES_MAX).map(|earlier| Change::delete(&Object::VolumeMove(Arc::clone(earlier)))));
+    Ok((volume_move, changes))
+}
+
+/// Returns the volumes that must move together, and a model of each task that the target must run.
+fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Result<(BTreeSet<String>, Vec<Task>), VolumeError> {
+    let is_on_source =
+        |name: &String| state.volumes().named(name).is_some_and(|volume| volume.current_copies().any(|(id, _)| id == source));
+    let mut volumes = BTreeSet::new();
+    let mut slots = BTreeSet::new();
+    let mut unvisited = vec![name.to_owned()];
+    while let Some(name) = unvisited.pop() {
+        if !is_on_source(&name) || !volumes.insert(name.clone()) {
+            continue;
+        }
+        for (service, numbers) in &idle_volume(state, &name)?.copies[&source].slots {
+            let Some(service) = state.service_named(service) else { continue };
+            let spec = service.stable().unwrap_or(&service.current).template;
+            let live: BTreeSet<u64> = state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot).collect();
+            for slot in numbers.iter().copied().chain(service.job.map(|_| 1)) {
+                let mounted = slot_volumes(state, spec, slot);
+                if mounted.contains(&name) {
+                    unvisited.extend(mounted);
+                    slots.extend((live.contains(&slot) || service.job.is_some()).then_some((service.id, slot, spec)));
+                }
+            }
+        }
+    }
+    let model = |(service, slot, spec)| Task { service_id: Some(service), slot, ..Task::new(TaskId::from_random([0; 16]), spec, now) };
+    Ok((volumes, slots.into_iter().map(model).collect()))
+}
+
+fn check_target(state: &State, volumes: &BTreeSet<String>, target: &Node) -> Result<(), VolumeError> {
+    let node = target.api.description.hostname.clone();
+    let mut records = volumes.iter().filter_map(|name| state.volumes().named(name));
+    if let Some(volume) = records.find(|volume| volume.state_on(target.id()).is_some_and(|state| state != CopyState::Kept)) {
+        return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
+    }
+    if is_ready(target) { require_no_global_user(state, volumes, target.id()) } else { Err(VolumeError::Unavailable(node)) }
+}
+
+pub(crate) fn require_no_global_user(state: &State, volumes: &BTreeSet<String>, node: NodeId) -> Result<(), VolumeError> {
+    let user = group_users(state, volumes, node).into_iter().find(|task| task.slot == 0 && is_live(task));
+    user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| Err(VolumeError::GlobalUser(spec.service_name.clone())))
+}
+
+/// Returns the move of the volume, and the change after which the planner resumes its tasks on the source.
+pub fn cancel_move<'a>(state: &'a State, name: &str, now: Timestamp) -> Result<(&'a VolumeMove, Vec<Change>), VolumeError> {
+    let volume_move = state.volumes().named(name).and_then(|volume| state.volumes().volume_move(volume.move_id?));
+    let volume_move = volume_move.ok_or_else(|| VolumeError::NotMoving(name.to_owned()))?;
+    Ok((volume_move, end_copy_pass(state, volume_move, Err("the operator cancelled the move".to_owned()), now)))
+}
+
+/// Stores the result of a copy pass. After the last pass this is the switch. The changes conflict if the move has changed since it was read.
+#[must_use]
+pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(), String>, now: Timestamp) -> Vec<Change> {
+    let mut records = VolumeRecords::new(state);
+    let mut next = VolumeMove { phase_since: now, ..volume_move.clone() };
+    let target = result.and_then(|()| state.node(next.target).ok_or_else(|| format!("node {} was removed", hostname(state, next.target))));
+    next.phase = match (target, volume_move.phase) {
+        (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
+        (Ok(target), MovePhase::Finishing) => {
+            next.volumes.iter().for_each(|name| transfer_slots(records.edit(name), &[next.source], target, now));
+            MovePhase::Completed
+        }
+        (Err(error), phase) if phase < MovePhase::Cancelling => {
+            next.error = printable(&error);
+            MovePhase::Cancelling
+        }
+        _ => return Vec::new(),
+    };
+    records.put_move(next);
+    records.changes()
+}
+
+pub(crate) fn printable(error: &str) -> String {
+    error.chars().take(ERROR_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

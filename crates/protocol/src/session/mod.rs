@@ -1,0 +1,323 @@
+//! The messages of a session between an agent and a manager.
+
+pub mod assignment;
+pub mod dispatch;
+pub mod payloads;
+
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, sync::Arc};
+pub use swarm_types::SharedSpec;
+use swarm_types::{
+    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId,
+    RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+};
+
+/// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
+pub const PROTOCOL_VERSION: u32 = 2;
+/// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and would send plain text.
+pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
+
+/// Whether a manager accepts a session of this version. Adjacent versions are compatible, because the newer side adapts to the older one.
+#[must_use]
+pub fn is_compatible_protocol(version: u32) -> bool {
+    version != 0 && version.abs_diff(PROTOCOL_VERSION) <= 1
+}
+
+/// Identifies the state that a message was derived from. Generations are ordered by epoch, then by Raft log index.
+///
+/// `--force-new-cluster` may lose log entries that nodes have seen. It starts a new epoch, so that nodes accept its lower indexes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "WireGeneration", into = "WireGeneration")]
+pub struct Generation {
+    /// The Unix time of the last `--force-new-cluster` or restore in microseconds, or zero.
+    pub epoch: u64,
+    pub index: u64,
+}
+
+impl Generation {
+    /// Returns the generation of this log index in epoch zero.
+    #[must_use]
+    pub const fn of(index: u64) -> Self {
+        Self { epoch: 0, index }
+    }
+}
+
+/// Epoch zero is omitted on the wire.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum WireGeneration {
+    Index(u64),
+    Full(u64, u64),
+}
+
+impl From<WireGeneration> for Generation {
+    fn from(wire: WireGeneration) -> Self {
+        match wire {
+            WireGeneration::Index(index) => Self::of(index),
+            WireGeneration::Full(epoch, index) => Self { epoch, index },
+        }
+    }
+}
+
+impl From<Generation> for WireGeneration {
+    fn from(Generation { epoch, index }: Generation) -> Self {
+        if epoch == 0 { Self::Index(index) } else { Self::Full(epoch, index) }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum FromAgent {
+    /// The first message of a session.
+    Hello(Box<Hello>),
+    /// Sent once per heartbeat period.
+    Heartbeat,
+    /// The newest status per task. The agent resends it, in this session or a later one, until it is acknowledged. `seq` increases with
+    /// each batch of a session.
+    Statuses { seq: u64, reports: Vec<StatusReport> },
+    /// The host's DNS and load balancing reflect at least this generation. Sent at the start of a session, and after each [`Assignment`]
+    /// that changes networks.
+    ///
+    /// The dispatcher delays the shutdown of a task until all nodes on its networks have confirmed the removal of its endpoint, for a few
+    /// seconds at most. It does not wait for nodes that never send this message.
+    Applied { generation: Generation },
+    /// The host's description changed.
+    Description(Box<NodeDescription>),
+    /// Messages for the operator: resources that a task or a network cannot get, or a wrong clock. A session starts with none.
+    Problems(Vec<String>),
+    /// The response to [`FromManager::Diagnose`].
+    Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
+    /// The response to [`FromManager::FindImage`].
+    ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
+    /// The response to [`FromManager::ListImages`].
+    ImageList { request_id: u64, images: crate::images::ImageList },
+    /// The response to [`FromManager::ReportUsage`]. It omits the volumes if the manager has their revision.
+    Usage { report: Box<crate::usage::UsageReport>, volumes: Option<Arc<crate::usage::VolumeList>> },
+    /// The agent closes the session on purpose. The reason appears in the log and in the node's status.
+    Goodbye { reason: String },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Hello {
+    /// [`PROTOCOL_VERSION`].
+    pub protocol: u32,
+    /// Must be the CN of the connection's certificate.
+    pub node_id: NodeId,
+    pub description: NodeDescription,
+    /// The generation of the newest assignment that the agent has accepted; initially zero.
+    pub generation: Generation,
+    /// The host's VXLAN address. `None` stands for the source address of the connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_path_addr: Option<std::net::IpAddr>,
+    /// The host's WireGuard endpoint for encrypted networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<swarm_types::TunnelEndpoint>,
+    /// Whether the agent accepts [`FromManager::ReadLogs`].
+    #[serde(default)]
+    pub has_logs: bool,
+    /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent does not know that message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_access: Option<bool>,
+    /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and stream calls for images.
+    #[serde(default)]
+    pub has_images: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StatusReport {
+    pub task_id: TaskId,
+    pub status: TaskStatus,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum FromManager {
+    /// Accepts the session. Always the first message.
+    Welcome {
+        session_id: SessionId,
+        /// The interval of [`FromAgent::Heartbeat`].
+        heartbeat_period: Nanos,
+        /// The manager's clock; `None` if the other managers contradict it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        clock: Option<Timestamp>,
+    },
+    /// Sent at the start of a session and after each change.
+    Node(NodeConfig),
+    Assign(Box<Assignment>),
+    /// The statuses up to this batch are committed or permanently rejected.
+    StatusesAcked {
+        seq: u64,
+    },
+    /// Relays a [`DiagnoseRequest`](crate::DiagnoseRequest).
+    Diagnose {
+        request_id: u64,
+        network: Option<NetworkId>,
+        #[serde(default)]
+        run_checks: bool,
+    },
+    HeartbeatPeriod(Nanos),
+    /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong clock, because the manager's own clock
+    /// may have been corrected since.
+    Clock(Option<Timestamp>),
+    /// Repeated until the node connects. The agent ignores duplicates.
+    ReadLogs(crate::LogSubscription),
+    /// Repeated until the node connects. The manager accepts only the first connection.
+    OpenStream(crate::node_stream::StreamCall),
+    /// Asks whether the node's engine has an image.
+    FindImage {
+        request_id: u64,
+        query: crate::images::ImageQuery,
+    },
+    ListImages {
+        request_id: u64,
+    },
+    /// Requests one [`FromAgent::Usage`]. An agent that does not know this message skips it.
+    ReportUsage {
+        volumes_revision: Option<u64>,
+    },
+    /// Requests one [`FromAgent::Usage`] with only these services.
+    ReportSelectedUsage(crate::usage::UsageSelection),
+    Close(CloseReason),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CloseReason {
+    /// This manager is stopping or has no leader.
+    TryAnotherManager(String),
+    /// The node was removed from the cluster. Final.
+    Removed,
+    /// The protocol versions are incompatible, or the Hello is invalid. Retrying fails until the operator intervenes.
+    Refused(String),
+    /// A newer session of the same node replaced this one.
+    Replaced,
+    /// The agent read too slowly. It may reconnect immediately.
+    TooSlow,
+}
+
+/// The default port of sessions (TCP) and of [`ManagerHint`] (UDP).
+pub const CLUSTER_PORT: u16 = 2377;
+
+/// A UDP datagram in JSON that points a node to a manager at an address which the node may not know.
+///
+/// The hint is not authenticated. The agent verifies the manager with TLS, and follows it only when the known managers fail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerHint {
+    /// The receiver. Other nodes ignore the hint.
+    pub node_id: NodeId,
+    pub addr: String,
+}
+
+/// The cluster's settings for one node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeConfig {
+    pub generation: Generation,
+    /// The agent renews its certificate if the role differs.
+    pub role: Role,
+    /// Replaces the agent's list of managers.
+    pub managers: Vec<RemoteManager>,
+    /// `host:port` of up to sixteen other nodes. An agent that reaches no manager tries them, because they may have been promoted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fallback_addrs: Vec<String>,
+    /// Root certificates, PEM.
+    pub root_ca: String,
+    /// The desired issuer key, as `CertIssuerPublicKey`. The agent renews its certificate if the issuer differs. Empty accepts any issuer.
+    #[serde(default)]
+    pub issuer: String,
+    pub task_defaults: swarm_types::TaskDefaults,
+}
+
+/// The tasks of a node and their dependencies: either complete, or the changes since an earlier generation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The generation that the changes apply to. `None` marks a complete assignment, which replaces everything.
+    pub from: Option<Generation>,
+    pub generation: Generation,
+    /// The templates of `tasks` that the agent may not have yet.
+    pub specs: Vec<SharedSpec>,
+    /// New and modified tasks.
+    pub tasks: Vec<AssignedTask>,
+    /// Tasks that were deleted or are no longer on this node. The agent stops and forgets them.
+    pub removed: Vec<TaskId>,
+    pub specs_removed: Vec<SpecId>,
+    #[serde(default, skip_serializing_if = "crate::NetworkDelta::is_empty")]
+    pub networks: crate::NetworkDelta,
+    #[serde(default)]
+    pub payloads: PayloadDelta,
+}
+
+impl Assignment {
+    #[must_use]
+    pub fn empty(from: Option<Generation>, generation: Generation) -> Self {
+        let networks = crate::NetworkDelta::default();
+        let payloads = PayloadDelta::default();
+        Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads }
+    }
+}
+
+/// Changes to the secrets, configs and registry credentials of a node. Each arrives with the first task that needs it, and is removed with
+/// the last.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PayloadDelta {
+    /// `secrets` and `configs` carry version 1.
+    pub secrets: Vec<Arc<Secret>>,
+    pub configs: Vec<Arc<Config>>,
+    pub secrets_removed: Vec<SecretId>,
+    pub configs_removed: Vec<ConfigId>,
+    /// The later versions of both kinds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<(PayloadVersionId, Arc<PayloadSpec>)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions_removed: Vec<PayloadVersionId>,
+    pub registry_auths: Vec<(SpecId, Arc<RegistryAuth>)>,
+    pub registry_auths_removed: Vec<SpecId>,
+}
+
+impl PayloadDelta {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AssignedTask {
+    pub id: TaskId,
+    pub spec: SpecId,
+    /// 1…N for replicated services. Zero for global services, whose container names use the node id.
+    pub slot: u64,
+    /// The task of this node in whose network namespace a sidecar runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<TaskId>,
+    pub desired_state: TaskState,
+    /// The observed state in the store. An agent that lost its records must not go back behind it.
+    pub recorded_state: TaskState,
+    /// In the order of the template's networks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attachments: Vec<crate::TaskAttachment>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generic_resources: Vec<GenericResource>,
+    /// Whether the template's labels for devices and privileges apply. A manager that does not know the labels has not checked them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_host_access: bool,
+    /// Set if the task's stack is restricted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restriction: Option<Arc<crate::restriction::Restriction>>,
+    /// The volumes that hold data on this node, each with the time of its record. The agent rejects the task if one is missing, because
+    /// the engine would create it empty. It also does so if a later move has copied one, which a restored state does not know.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub existing_volumes: BTreeMap<String, Timestamp>,
+    /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_volumes: bool,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub start_priority: StartPriority,
+}
+
+/// Orders the containers that wait for a busy engine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum StartPriority {
+    /// The task has data, or is the replica with which its service begins to answer.
+    #[default]
+    First,
+    /// The task only adds capacity.
+    Later,
+}

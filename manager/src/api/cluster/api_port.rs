@@ -1,0 +1,48 @@
+//! Keeps the services and the API port off each other's ports. A published port would capture the connections of the users.
+
+use crate::api::{ApiError, status::ApiResult};
+use swarm_state::{Guard, State, Table};
+use swarm_types::{PortConfig, PortProtocol, ServiceSpec, SwarmSpec, validate::check_api};
+
+pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
+    match (state.api_port(), &spec.endpoint_spec) {
+        (Some(api), Some(endpoint)) if publishes(&endpoint.ports, api.port) => Err(ApiError::PortOfApi(api.port)),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the settings as they will be stored.
+pub(in crate::api) fn check_settings(state: &State, spec: &SwarmSpec) -> ApiResult<Vec<Guard>> {
+    check_api(spec)?;
+    let current = state.api_port().map(|api| api.port);
+    let Some(api) = spec.api.as_ref().filter(|api| api.enabled && Some(api.port) != current) else { return Ok(Vec::new()) };
+    for service in state.services() {
+        let spec = &service.current.spec;
+        if spec
+            .endpoint_spec
+            .iter()
+            .map(|endpoint| &endpoint.ports)
+            .chain([&service.endpoint.ports])
+            .any(|ports| publishes(ports, api.port))
+        {
+            return Err(ApiError::ApiPortPublished { port: api.port, service: spec.name.clone() });
+        }
+    }
+    Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+/// Keeps the web UI from taking the host of a service.
+pub(in crate::api) fn check_ui_host(state: &State, spec: &SwarmSpec) -> ApiResult<()> {
+    let (Some(api), Some(proxy)) = (&spec.api, &spec.proxy) else { return Ok(()) };
+    if !api.enabled || !proxy.enabled || api.ui_host.is_empty() || state.ui_host() == Some(&api.ui_host) {
+        return Ok(());
+    }
+    let specs: Vec<_> = state.services().map(|service| (service.id, &*service.current.spec)).collect();
+    let holders = crate::routes::compile_specs(state, &specs, proxy, &|_| true).services_of_host(&api.ui_host);
+    let holder = specs.iter().find(|(id, _)| holders.contains(id));
+    holder.map_or(Ok(()), |(_, service)| Err(ApiError::UiHostRouted { host: api.ui_host.clone(), service: service.name.clone() }))
+}
+
+fn publishes(ports: &[PortConfig], number: u16) -> bool {
+    ports.iter().any(|port| port.protocol == PortProtocol::Tcp && port.published_port == u32::from(number))
+}

@@ -1,0 +1,100 @@
+//! Admits node updates, and protects the quorum against demotions.
+
+use crate::{
+    api::{
+        ApiError, Context,
+        admission::{StatefulSteps, StatelessSteps},
+        commit::WritePlan,
+        request::ApiRequest,
+        resolve,
+        status::ApiResult,
+    },
+    store::Peer,
+};
+use serde::Deserialize;
+use std::sync::Arc;
+use swarm_access::View;
+use swarm_state::{Change, Guard, Node, Object, State, Table};
+use swarm_types::{InvalidWord, Labels, NodeSpec, Role, Version};
+
+pub(in crate::api) struct UpdateNode {
+    spec: NodeSpec,
+    version: Version,
+}
+
+/// Role and availability are required: a missing role must not default to "worker".
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NodeUpdate {
+    name: String,
+    labels: Labels,
+    role: String,
+    availability: String,
+}
+
+impl StatelessSteps for UpdateNode {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let NodeUpdate { name, labels, role, availability } = request.json()?;
+        let version = request.query.version("node")?;
+        let invalid = |error: InvalidWord| ApiError::InvalidNodeField { kind: error.kind, word: error.word };
+        let spec = NodeSpec { name, labels, role: role.parse().map_err(invalid)?, availability: availability.parse().map_err(invalid)? };
+        Ok(Self { spec, version })
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
+        Ok(self)
+    }
+}
+
+impl StatefulSteps for UpdateNode {
+    type Resolved = Node;
+    type Output = ();
+
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Node> {
+        Ok(Node::clone(resolve::node(view, target)?))
+    }
+
+    fn check(&self, context: &Context, state: &State, node: &Node) -> ApiResult<Vec<Guard>> {
+        check_role_change(state, &context.store.peers(), node, self.spec.role)?;
+        // Any version since the last spec change is accepted, so that status updates do not fail the request.
+        if !(node.spec_version..=node.api.version).contains(&self.version) {
+            return Err(ApiError::OutOfSequence);
+        }
+        // Concurrent demotions must conflict, because together they could leave no manager.
+        let demotes = node.api.spec.role == Role::Manager && self.spec.role == Role::Worker;
+        Ok(if demotes { vec![Guard::Unchanged(Table::Nodes, state.applied())] } else { Vec::new() })
+    }
+
+    fn plan(&self, _: &State, mut node: Node) -> ApiResult<WritePlan<()>> {
+        node.api.spec = self.spec.clone();
+        node.api.updated_at = crate::now();
+        node.spec_version = Version::default();
+        Ok(WritePlan::new(vec![Change::update(Object::Node(Arc::new(node)))], ()))
+    }
+}
+
+/// Rejects the promotion of a node with a wrong clock, and a demotion that leaves no manager or no reachable quorum.
+///
+/// Managers with a pending demotion count as workers. Demoting a node that is no voter cannot affect the quorum.
+fn check_role_change(state: &State, peers: &[Peer], node: &Node, desired: Role) -> ApiResult<()> {
+    if (node.api.spec.role, desired) == (Role::Worker, Role::Manager)
+        && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message)
+    {
+        return Err(ApiError::PromoteClock(node.id(), fault.to_owned()));
+    }
+    if node.api.spec.role == Role::Worker || desired == Role::Manager {
+        return Ok(());
+    }
+    let stays = |other: &Node| other.id() != node.id() && other.api.spec.role == Role::Manager;
+    if !state.nodes().any(|other| stays(other)) {
+        return Err(ApiError::DemoteLast);
+    }
+    if !peers.iter().any(|peer| peer.voter && peer.node_id == node.id()) {
+        return Ok(());
+    }
+    let remaining = || peers.iter().filter(|peer| peer.voter && state.node(peer.node_id).is_some_and(|other| stays(other)));
+    let reachable = remaining().filter(|peer| peer.leader || peer.reachable != Some(false)).count();
+    if reachable < remaining().count() / 2 + 1 { Err(ApiError::DemoteQuorum) } else { Ok(()) }
+}

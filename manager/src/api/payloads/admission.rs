@@ -1,0 +1,187 @@
+//! Admits secrets and configs, and checks the references of services to them.
+
+use super::payload_kind::PayloadKind;
+use crate::api::{
+    ApiError, Context,
+    admission::{StatefulSteps, StatelessSteps},
+    commit::WritePlan,
+    request::ApiRequest,
+    resolve,
+    status::ApiResult,
+    unsupported,
+};
+use std::{marker::PhantomData, sync::Arc};
+use swarm_access::{Admission, View, check_new_payload_data, check_version_space};
+use swarm_planner::replace_payload_data;
+use swarm_state::{Change, Guard, State};
+use swarm_types::{
+    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
+};
+
+pub(in crate::api) struct CreatePayload<K> {
+    spec: PayloadSpec,
+    kind: PhantomData<K>,
+}
+
+impl<K: PayloadKind> StatelessSteps for CreatePayload<K> {
+    type Valid = Arc<PayloadObject<K>>;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        request.json().map(Self::new)
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self::Valid> {
+        self.into_object()
+    }
+}
+
+impl<K: PayloadKind> CreatePayload<K> {
+    pub(in crate::api) fn new(spec: PayloadSpec) -> Self {
+        // In a config, `Driver` is an unknown field and therefore ignored.
+        Self { spec: PayloadSpec { driver: spec.driver.filter(|_| K::HAS_DRIVER), ..spec }, kind: PhantomData }
+    }
+
+    pub(in crate::api) fn into_object(self) -> ApiResult<Arc<PayloadObject<K>>> {
+        if self.spec.driver.is_some() {
+            return Err(unsupported::SECRET_DRIVER.into());
+        }
+        check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
+        check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
+        let now = crate::now();
+        Ok(Arc::new(PayloadObject { id: K::random(), version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
+    }
+}
+
+impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
+    type Resolved = ();
+    type Output = K;
+
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<()> {
+        if let Some(admission) = Admission::of(view, &self.spec.labels, None)? {
+            admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
+        }
+        match K::named(&view.state, &self.spec.name) {
+            Some(_) => Err(ApiError::PayloadExists { kind: K::NOUN, name: self.spec.name.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    fn plan(&self, _: &State, (): ()) -> ApiResult<WritePlan<K>> {
+        Ok(WritePlan::new(vec![Change::create(K::into_object(Arc::clone(self)))], self.id))
+    }
+}
+
+/// An update may change the labels and the data. New data becomes the current version.
+pub(in crate::api) struct UpdatePayload<K> {
+    spec: PayloadSpec,
+    version: Version,
+    /// Whether the client says that it will not update the services of the stack itself.
+    follows_now: bool,
+    kind: PhantomData<K>,
+}
+
+impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec = request.json()?;
+        let version = request.query.version(K::NOUN).map_err(|_| ApiError::PayloadVersion(K::NOUN))?;
+        Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, kind: PhantomData })
+    }
+
+    fn validate(self, _: &ApiRequest) -> ApiResult<Self> {
+        Ok(self)
+    }
+}
+
+impl<K> UpdatePayload<K> {
+    pub(in crate::api) fn new(spec: PayloadSpec, version: Version) -> Self {
+        Self { spec, version, follows_now: false, kind: PhantomData }
+    }
+
+    /// Clients send back the spec that they read, which has no data for a secret.
+    fn new_data(&self, stored: &PayloadSpec) -> Option<&Payload> {
+        Some(&self.spec.data).filter(|data| !data.is_empty() && **data != stored.data)
+    }
+}
+
+impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
+    type Resolved = PayloadObject<K>;
+    type Output = ();
+
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
+        let object = resolve::payload::<K>(view, target)?;
+        // This refuses a granted object before any comparison, so only a client that can mount the data learns whether it is equal.
+        if let Some(admission) = Admission::of(view, &self.spec.labels, Some(&object.spec.labels))? {
+            let new_data = self.new_data(&object.spec);
+            let hosts = check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
+            admission.admit_payload(K::GRANT, &self.spec, &hosts)?;
+            if new_data.is_some() {
+                check_new_payload_data(view, object.id.into())?;
+                check_version_space(view, object.id.into())?;
+            }
+        }
+        Ok(PayloadObject::clone(object))
+    }
+
+    fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
+        if self.spec.name != object.spec.name {
+            return Err(ApiError::OnlyLabels);
+        }
+        let new_data = self.new_data(&object.spec);
+        if new_data.is_some() {
+            check_payload(&PayloadSpec { driver: None, ..self.spec.clone() }, K::NOUN, K::BYTES_LIMIT)?;
+            let [old, new] = [&object.spec, &self.spec].map(|spec| spec.templating.as_ref().map_or("", |driver| &driver.name));
+            if !new.is_empty() && new != old {
+                return Err(ApiError::TemplatingChange(K::NOUN));
+            }
+        }
+        check_certificate::<K>(&self.spec.labels, new_data.unwrap_or(&object.spec.data))?;
+        if self.version == object.version { Ok(Vec::new()) } else { Err(ApiError::OutOfSequence) }
+    }
+
+    fn plan(&self, state: &State, mut object: Self::Resolved) -> ApiResult<WritePlan<()>> {
+        object.spec.labels.clone_from(&self.spec.labels);
+        object.updated_at = crate::now();
+        let mut plan = WritePlan::new(Vec::new(), ());
+        if let Some(data) = self.new_data(&object.spec) {
+            object.spec.data = data.clone();
+            let (number, changes) = replace_payload_data(state, object.id.into(), (!self.follows_now).then_some(object.updated_at));
+            plan.changes = changes;
+            plan.detail = format!("version {number}");
+        }
+        plan.changes.insert(0, Change::update(K::into_object(Arc::new(object))));
+        Ok(plan)
+    }
+}
+
+/// Returns the names for which the proxy would use the data.
+fn check_certificate<K: PayloadKind>(labels: &Labels, data: &Payload) -> ApiResult<Vec<String>> {
+    if K::NOUN == SecretId::NOUN && labels.contains_key(CERTIFICATE_LABEL) {
+        return Ok(Vec::from_iter(swarm_pki::ServerCertificate::from_pem(data.bytes()).map_err(ApiError::CertificateSecret)?.names));
+    }
+    Ok(Vec::new())
+}
+
+/// Checks that the referenced secrets and configs exist under the given names, and returns guards for them.
+pub(in crate::api) fn check_references_exist(state: &State, container: Option<&ContainerSpec>) -> ApiResult<Vec<Guard>> {
+    let Some(container) = container else { return Ok(Vec::new()) };
+    let secrets = container.secrets.iter().map(|r| (r.secret_id.as_str(), r.secret_name.as_str()));
+    let configs = container.configs.iter().map(|r| (r.config_id.as_str(), r.config_name.as_str()));
+    let mut guards = guard_references::<SecretId>(state, secrets)?;
+    guards.extend(guard_references::<ConfigId>(state, configs)?);
+    Ok(guards)
+}
+
+fn guard_references<'a, K: PayloadKind>(state: &State, references: impl Iterator<Item = (&'a str, &'a str)>) -> ApiResult<Vec<Guard>> {
+    let mut guards = Vec::new();
+    let mut names = Vec::new();
+    for (id, name) in references {
+        let found = K::parse(id).and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
+        match found {
+            Some(object) => guards.push(Guard::At(K::into_object(Arc::clone(object)).key(), object.version)),
+            None => names.push(name.to_owned()),
+        }
+    }
+    if names.is_empty() { Ok(guards) } else { Err(ApiError::PayloadsMissing { kind: K::NOUN, names }) }
+}

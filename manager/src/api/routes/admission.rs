@@ -1,0 +1,129 @@
+//! Admits the routes of a service, and keeps the services and the reverse proxy off each other's ports.
+//!
+//! `Context::ports_lock` serializes these writes. If an election still lets two services claim one route, the older one keeps it.
+
+use crate::api::{ApiError, status::ApiResult};
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_access::View;
+use swarm_routing::{Route, RouteSet, check_route_labels, has_routing_labels};
+use swarm_state::{Guard, Service, State, Table};
+use swarm_types::{NetworkId, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec, Severity};
+
+type ErrorsByService = BTreeMap<ServiceId, Vec<String>>;
+
+/// Checks a resolved spec. An error that `existing` already has passes, so that every stored service can be scaled.
+pub(in crate::api) fn check_service(view: &View, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+    let id = existing.map_or(ServiceId::from_random([0; 16]), |service| service.id);
+    list_new_errors(view, &view.state, &[(id, spec)], &BTreeSet::new()).remove(&id).map_or(Ok(()), |errors| Err(ApiError::Routes(errors)))
+}
+
+/// Checks the services of the view that were `written` since `base`. The routes of the `ignored` services conflict with none.
+pub(in crate::api) fn check_staged_services(
+    view: &View,
+    base: &State,
+    written: &[ServiceId],
+    ignored: &BTreeSet<ServiceId>,
+) -> ErrorsByService {
+    list_new_errors(view, base, &stored_specs(&view.state, written.iter().copied()), ignored)
+}
+
+fn stored_specs(state: &State, ids: impl Iterator<Item = ServiceId>) -> Vec<(ServiceId, &ServiceSpec)> {
+    ids.filter_map(|id| Some((id, &*state.service(id)?.current.spec))).collect()
+}
+
+fn list_new_errors(view: &View, base: &State, specs: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> ErrorsByService {
+    let mut errors = list_errors(view, specs, ignored);
+    if !errors.is_empty() {
+        let before = View { state: base.clone(), principal: view.principal.clone() };
+        for (id, stored) in list_errors(&before, &stored_specs(base, specs.iter().map(|(id, _)| *id)), ignored) {
+            errors.entry(id).or_default().retain(|error| !stored.contains(error));
+        }
+    }
+    errors.retain(|_, errors| !errors.is_empty());
+    errors
+}
+
+fn list_errors(view: &View, specs: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> ErrorsByService {
+    let state = &view.state;
+    let Some(proxy) = state.proxy() else {
+        return specs.iter().filter_map(|(id, spec)| Some((*id, vec![check_route_labels(&spec.labels).err()?.to_string()]))).collect();
+    };
+    let has_routes = specs.iter().any(|(_, spec)| has_routing_labels(&spec.labels));
+    let compiled = if has_routes { compile_with(view, proxy, specs, ignored) } else { RouteSet::default() };
+    let backends: BTreeSet<_> = compiled.routes.iter().flat_map(Route::all_backends).map(|backend| backend.service).collect();
+    let check = |&(id, spec): &(ServiceId, &ServiceSpec)| {
+        let taken = find_proxy_port(proxy, spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports));
+        let mut errors =
+            Vec::from_iter(taken.map(|port| format!("port '{port}' is already in use by the proxy; give the service a route instead")));
+        let own = compiled.problems.iter().filter(|problem| problem.service == id && problem.severity == Severity::Error);
+        errors.extend(own.map(|problem| problem.message.clone()));
+        if errors.is_empty() && backends.contains(&id) && !has_overlay(state, spec) {
+            errors.push("the proxy reaches a task only on an overlay network; add one to the service".to_owned());
+        }
+        (!errors.is_empty()).then_some((id, errors))
+    };
+    specs.iter().filter_map(check).collect()
+}
+
+/// Compiles the routes of all services except the `ignored` ones. The `last` specs replace the stored ones, and lose every conflict.
+fn compile_with(view: &View, proxy: &ProxySpec, last: &[(ServiceId, &ServiceSpec)], ignored: &BTreeSet<ServiceId>) -> RouteSet {
+    let skipped: BTreeSet<_> = last.iter().map(|(id, _)| id).chain(ignored).collect();
+    let mut others: Vec<_> = view.state.services().filter(|service| !skipped.contains(&service.id)).collect();
+    others.sort_by_key(|service| service.created_at);
+    let services: Vec<_> = others.iter().map(|service| (service.id, &*service.current.spec)).chain(last.iter().copied()).collect();
+    crate::routes::compile_specs(&view.state, &services, proxy, &|labels| view.covers(labels))
+}
+
+fn has_overlay(state: &State, spec: &ServiceSpec) -> bool {
+    let mut networks = spec.task_template.networks.iter().filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
+    swarm_planner::needs_ingress(spec) || networks.any(|network| !network.spec.is_node_local())
+}
+
+/// Rejects settings that give the proxy a port which a service publishes.
+pub(in crate::api) fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>> {
+    if state.cluster().is_some_and(|cluster| cluster.api.spec.proxy.as_deref() == Some(proxy)) {
+        return Ok(Vec::new());
+    }
+    swarm_planner::parse_constraints(&proxy.constraints)?;
+    if !proxy.enabled {
+        return Ok(Vec::new());
+    }
+    for service in state.services() {
+        if let Some(port) = find_proxy_port(proxy, &service.endpoint.ports) {
+            return Err(ApiError::ProxyPort { port, service: service.current.spec.name.clone() });
+        }
+    }
+    Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+fn find_proxy_port<'a>(proxy: &ProxySpec, ports: impl IntoIterator<Item = &'a PortConfig>) -> Option<u32> {
+    ports
+        .into_iter()
+        .filter(|port| port.protocol == PortProtocol::Tcp)
+        .map(|port| port.published_port)
+        .find(|port| proxy.ports().contains(port))
+}
+
+/// Names everything that keeps a route of a stored service from working as its labels say.
+pub(in crate::api) fn route_warnings(view: &View, service: &Service) -> Vec<String> {
+    stack_route_warnings(view, &[service], &BTreeSet::new()).into_iter().map(|(_, warning)| warning).collect()
+}
+
+/// Returns the [`route_warnings`] that the services have once the `pruned` ones are gone.
+pub(in crate::api) fn stack_route_warnings(view: &View, services: &[&Service], pruned: &BTreeSet<ServiceId>) -> Vec<(ServiceId, String)> {
+    let Some(proxy) = view.state.proxy() else {
+        let routed = services.iter().filter(|service| service.current.spec.labels.contains_key(ROUTE_LABEL));
+        return routed
+            .map(|s| (s.id, "the proxy is off, so the routes have no effect; run `swarm update --proxy=on`".to_owned()))
+            .collect();
+    };
+    let has_labels = |spec: &ServiceSpec| {
+        has_routing_labels(&spec.labels) || spec.task_template.container_spec.iter().any(|container| has_routing_labels(&container.labels))
+    };
+    let routed: BTreeSet<_> = services.iter().filter(|service| has_labels(&service.current.spec)).map(|service| service.id).collect();
+    if routed.is_empty() {
+        return Vec::new();
+    }
+    let problems = compile_with(view, proxy, &[], pruned).problems.into_iter();
+    problems.filter(|problem| routed.contains(&problem.service)).map(|problem| (problem.service, problem.message)).collect()
+}

@@ -1,0 +1,450 @@
+//! Admits service creations, updates and rollbacks.
+
+use super::{autoscale, host_access, random_names, service_spec, templates};
+use crate::api::{
+    ApiError, Context,
+    admission::{StatefulSteps, StatelessSteps, plan_write},
+    cluster::api_port,
+    commit::WritePlan,
+    payloads,
+    request::ApiRequest,
+    resolve, routes,
+    stack_policy::restriction_warning,
+    status::ApiResult,
+};
+use std::sync::Arc;
+use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
+use swarm_planner::{
+    CanaryError, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with, rollback_service, set_registry_auth,
+    update_service_with,
+};
+use swarm_planner::{SidecarError, check_sidecar_pairs};
+use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
+use swarm_types::{
+    ENGINE_NETWORKS, Extensions, FailureAction, NetworkId, PortConfig, RegistryAuth, ServiceId, ServiceMode, ServiceSpec, Version,
+    access::{Right, stack_of},
+    canary::CanaryPolicy,
+    deploy::PayloadVersions,
+    sidecar::{is_sidecar, primary_name},
+    validate::{ImageReference, PortHolder, check_ports_free},
+};
+use tokio::sync::Mutex;
+
+/// After this many collisions, the generated name gets a numeric suffix.
+const NAME_ATTEMPTS_MAX: usize = 20;
+
+pub(in crate::api) struct CreateService {
+    spec: ServiceSpec,
+    is_unnamed: bool,
+    step: Option<StackStep>,
+    auth: Option<Arc<RegistryAuth>>,
+}
+
+impl StatelessSteps for CreateService {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec: ServiceSpec = request.json()?;
+        Ok(Self { is_unnamed: spec.name.is_empty(), step: None, spec, auth: registry_auth(request) })
+    }
+
+    fn complete(mut self) -> Self {
+        if self.is_unnamed {
+            // Validation needs a name. `resolve` replaces it with an unused one.
+            self.spec.name = random_names::name(rand::random());
+        }
+        Self { spec: service_spec::complete(self.spec), ..self }
+    }
+
+    fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
+        templates::check_count(request.subject, &self.spec)?;
+        service_spec::validate(&self.spec).map(|()| self)
+    }
+}
+
+impl StatefulSteps for CreateService {
+    /// With a warning for the client.
+    type Resolved = (ServiceSpec, Option<String>);
+    type Output = (ServiceId, Option<String>);
+
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        depends_on_all_services(context, &self.spec).then_some(&context.ports_lock)
+    }
+
+    fn resolve(&self, view: &View, _: &str) -> ApiResult<Self::Resolved> {
+        let mut spec = self.spec.clone();
+        apply_policy(view, &mut spec, None)?;
+        if self.is_unnamed {
+            spec.name = unused_name(&view.state);
+        } else if view.state.service_named(&spec.name).is_some() {
+            return Err(ApiError::ServiceExists(spec.name));
+        }
+        let spec = resolve_networks(view, spec)?;
+        check_exposure(view, &spec, None, self.step.as_ref())?;
+        let warning = describe_consequences(view, &spec, None);
+        Ok((spec, warning))
+    }
+
+    fn check(&self, _: &Context, state: &State, (spec, _): &Self::Resolved) -> ApiResult<Vec<Guard>> {
+        check_labels(spec, None)?;
+        autoscale::check_spec(spec, None).map_err(ApiError::Autoscale)?;
+        check_dependencies(state, spec, None)
+    }
+
+    fn plan(&self, state: &State, (spec, warning): Self::Resolved) -> ApiResult<WritePlan<Self::Output>> {
+        let versions = choose_versions(state, None, &spec, self.step.as_ref());
+        let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
+        set_registry_auth(&mut changes, self.auth.clone());
+        Ok(WritePlan::new(changes, (id, warning)))
+    }
+}
+
+pub(in crate::api) struct UpdateService {
+    /// `None` for a rollback, which ignores the spec in the request.
+    spec: Option<ServiceSpec>,
+    version: Version,
+    auth: Option<Arc<RegistryAuth>>,
+    uses_previous_auth: bool,
+    step: Option<StackStep>,
+}
+
+impl StatelessSteps for UpdateService {
+    type Valid = Self;
+
+    fn decode(request: &ApiRequest) -> ApiResult<Self> {
+        let spec = request.json()?;
+        let version = request.query.version("service")?;
+        let spec = match request.query.get("rollback") {
+            "" | "none" => Some(spec),
+            "previous" => None,
+            other => return Err(ApiError::RollbackOption(other.to_owned())),
+        };
+        Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false, step: None })
+    }
+
+    fn complete(self) -> Self {
+        Self { spec: self.spec.map(service_spec::complete), ..self }
+    }
+
+    fn validate(self, request: &ApiRequest) -> ApiResult<Self> {
+        match &self.spec {
+            Some(spec) if spec.name.is_empty() => return Err(ApiError::Rename),
+            Some(spec) => templates::check_count(request.subject, spec).and_then(|()| service_spec::validate(spec))?,
+            None => {}
+        }
+        // This parameter is read here, because errors in the spec take precedence.
+        match request.query.get("registryAuthFrom") {
+            "" | "spec" => Ok(self),
+            "previous-spec" => Ok(Self { uses_previous_auth: self.auth.is_none(), ..self }),
+            _ => Err(ApiError::RegistryAuthFrom),
+        }
+    }
+}
+
+/// The stored service, and the spec that replaces its current one.
+pub(in crate::api) struct ResolvedUpdate {
+    service: Arc<Service>,
+    spec: ServiceSpec,
+    auth: Option<Arc<RegistryAuth>>,
+    only_scales: bool,
+    /// Keeps a failing update from restoring a spec that its client may not deploy.
+    drops_previous: bool,
+    warning: Option<String>,
+}
+
+impl StatefulSteps for UpdateService {
+    type Resolved = ResolvedUpdate;
+    type Output = (ServiceId, Option<String>);
+
+    fn lock<'a>(&self, context: &'a Context) -> Option<&'a Mutex<()>> {
+        self.spec.as_ref().is_none_or(|spec| depends_on_all_services(context, spec)).then_some(&context.ports_lock)
+    }
+
+    fn resolve(&self, view: &View, target: &str) -> ApiResult<Self::Resolved> {
+        let service = resolve::service(view, target)?;
+        let keeps_versions =
+            |spec: &_| choose_versions(&view.state, Some(service), spec, self.step.as_ref()) == service.current.payload_versions;
+        let scaled = self.as_scaling(view, service).filter(|spec| self.step.is_none() || keeps_versions(spec));
+        if scaled.is_none() {
+            view.principal.require(Right::Deploy)?;
+        }
+        self.check_applies_to(service)?;
+        let service = Arc::clone(service);
+        if let Some(spec) = scaled {
+            let auth = service.current.registry_auth.clone();
+            return Ok(ResolvedUpdate { service, spec, auth, only_scales: true, drops_previous: false, warning: None });
+        }
+        // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
+        let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
+        let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
+        let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
+        let spec = resolve_networks(view, spec)?;
+        check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
+        let may_roll_back = CanaryPolicy::of(&spec).count > 0
+            || spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
+        Ok(ResolvedUpdate {
+            auth: self.choose_auth(view, &service, &spec),
+            only_scales: false,
+            drops_previous: may_roll_back
+                && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
+            warning: describe_consequences(view, &spec, Some(&service.current.spec)),
+            service,
+            spec,
+        })
+    }
+
+    fn check(&self, _: &Context, state: &State, ResolvedUpdate { service, spec, .. }: &ResolvedUpdate) -> ApiResult<Vec<Guard>> {
+        check_labels(spec, Some(service))?;
+        autoscale::check_spec(spec, Some(service)).map_err(ApiError::Autoscale)?;
+        check_dependencies(state, spec, Some(service))
+    }
+
+    fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
+        let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
+        let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
+        // A rollback whose spec has gained limits or constraints is stored as an update.
+        let mut changes = if self.spec.is_none() && service.previous.as_ref().is_some_and(|previous| *previous.spec == spec) {
+            rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
+        } else {
+            let versions = match service.previous.as_ref().filter(|_| self.spec.is_none()) {
+                Some(previous) => previous.payload_versions.clone(),
+                None => choose_versions(state, Some(&service), &spec, self.step.as_ref()),
+            };
+            update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
+        };
+        set_registry_auth(&mut changes, auth);
+        let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(_)));
+        for change in &mut changes {
+            if let Change::Put { object: Object::Service(updated), .. } = change {
+                finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
+            }
+        }
+        Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
+    }
+}
+
+impl UpdateService {
+    /// Returns the spec to store if the request needs only the right to scale. The spec of an admin is always stored as sent.
+    fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
+        let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
+        scaled_spec(view, &service.current.spec, self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?)
+    }
+
+    /// Stored credentials may be an admin's. A deployer must neither send them to another registry nor pull another repository with them.
+    fn choose_auth(&self, view: &View, service: &Service, spec: &ServiceSpec) -> Option<Arc<RegistryAuth>> {
+        let StoredSpec { spec: source, registry_auth, .. } = match (&self.spec, &self.auth) {
+            (Some(_), Some(auth)) => return Some(Arc::clone(auth)),
+            (Some(_), None) if !self.uses_previous_auth => &service.current,
+            _ => service.previous.as_ref()?,
+        };
+        registry_auth.clone().filter(|_| view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec))
+    }
+
+    /// Checks that the request fits this service and version. These errors take precedence over unknown network names.
+    fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
+        match &self.spec {
+            _ if self.uses_previous_auth && service.previous.is_none() => Err(ApiError::NoPreviousAuth),
+            Some(spec) if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) => {
+                Err(SidecarError::PrimaryChange.into())
+            }
+            Some(spec) if mode_name(&spec.mode) != mode_name(&service.current.spec.mode) => Err(ApiError::ModeChange),
+            Some(spec) if spec.name != service.current.spec.name => Err(ApiError::Rename),
+            _ => check_version(service, Some(self.version)),
+        }
+    }
+}
+
+/// Accepts any version since the last spec change, so that the updater's progress does not fail the request.
+pub(in crate::api) fn check_version(service: &Service, version: Option<Version>) -> ApiResult<()> {
+    let is_current = version.is_none_or(|version| (service.spec_version..=service.version).contains(&version));
+    if is_current { Ok(()) } else { Err(ApiError::OutOfSequence) }
+}
+
+/// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and configs.
+#[derive(Clone)]
+pub(in crate::api) enum StackStep {
+    /// The versions of the stack file. A pin overrides them.
+    Deploy(PayloadVersions),
+    /// Exactly the versions of an earlier revision.
+    Restore(PayloadVersions),
+}
+
+/// Admits a completed spec as a creation, or as an update of the service with its name. The caller checks the routes.
+pub(in crate::api) fn plan_stack_service(
+    context: &Context,
+    view: &View,
+    spec: ServiceSpec,
+    auth: Option<Arc<RegistryAuth>>,
+    step: StackStep,
+) -> ApiResult<WritePlan<(ServiceId, Option<String>)>> {
+    validate_stack_service(view, &spec)?;
+    let step = Some(step);
+    let Some(stored) = view.state.service_named(&spec.name) else {
+        return plan_write(&CreateService { spec, is_unnamed: false, auth, step }, context, view, "");
+    };
+    let update = UpdateService { spec: Some(spec), version: stored.version, auth, uses_previous_auth: false, step };
+    plan_write(&update, context, view, stored.id.as_str())
+}
+
+/// Checks a completed spec by itself.
+pub(in crate::api) fn validate_stack_service(view: &View, spec: &ServiceSpec) -> ApiResult<()> {
+    if view.principal.name != PrincipalName::Local {
+        templates::limit_count(spec)?;
+    }
+    service_spec::validate(spec)
+}
+
+fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec, step: Option<&StackStep>) -> PayloadVersions {
+    match step {
+        None => choose_payload_versions(state, existing, spec, None),
+        Some(StackStep::Deploy(versions)) => choose_payload_versions(state, existing, spec, Some(versions)),
+        Some(StackStep::Restore(versions)) => versions.clone(),
+    }
+}
+
+/// A deployment checks the routes of all its services together, because a route may move between them.
+fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, step: Option<&StackStep>) -> ApiResult<()> {
+    api_port::check_service(&view.state, spec)?;
+    check_sidecar_pairs(&view.state, spec)?;
+    check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
+    if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
+}
+
+/// Returns the warnings about a new restriction and new host access, one in each line.
+fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&ServiceSpec>) -> Option<String> {
+    let lines = Vec::from_iter(restriction_warning(view, &spec.labels).into_iter().chain(host_access::describe_new_access(stored, spec)));
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// Checks the canary that the update has started. A rollback starts none.
+fn finish_update(updated: &mut Service, is_rollback: bool, drops_previous: bool) -> Result<(), CanaryError> {
+    if is_rollback && updated.canary.take().is_some() {
+        updated.update = None;
+    }
+    if drops_previous && updated.canary.is_some() {
+        return Err(CanaryError::Privileged);
+    }
+    updated.previous.take_if(|_| drops_previous);
+    check_canary_update(updated)
+}
+
+/// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only gets the default limits.
+fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> ApiResult<Option<Admission<'a>>> {
+    let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))? else {
+        // New limits would replace the tasks of a service that the admin only scales.
+        if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
+            && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
+        {
+            complete_admin_limits(policy, &mut spec.task_template);
+        }
+        return Ok(None);
+    };
+    // Admission must see the network that an id prefix selects. It reports the missing ones together with all other violations.
+    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+        if let Ok(network) = resolve::network(view, &config.target) {
+            config.target = network.id.to_string();
+        }
+    }
+    admission.admit_service(spec)?;
+    Ok(Some(admission))
+}
+
+pub(in crate::api) fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
+    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
+    Some((image.domain, image.path))
+}
+
+/// Replaces network names with ids. The engine's predefined networks keep their names.
+fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec> {
+    for config in spec.task_template.networks.iter_mut().filter(|c| !ENGINE_NETWORKS.contains(&c.target.as_str())) {
+        let network = resolve::network(view, &config.target)?;
+        if network.spec.ingress {
+            return Err(ApiError::ExplicitIngress(network.spec.name.clone()));
+        }
+        config.target = network.id.to_string();
+    }
+    Ok(spec)
+}
+
+/// Rejects a malformed label unless `existing` already has it, because clients send all labels back when they scale a service.
+pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
+    let (extensions, malformed) = Extensions::parse(&spec.labels);
+    if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
+        return Err(ApiError::AccountWithoutStack);
+    }
+    swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
+    swarm_planner::check_sticky_spec(spec)?;
+    check_canary_spec(spec)?;
+    let new = malformed.into_iter().find(|label| existing.is_none_or(|service| !service.has_stored_label(label.name, &label.value)));
+    new.map_or(Ok(()), |label| Err(label.into()))
+}
+
+/// Checks the ports, networks, secrets and configs of a resolved spec. `existing` is the service that is being updated.
+fn check_dependencies(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
+    let has_same_ports = existing.is_some_and(|service| service.current.spec.endpoint_spec == spec.endpoint_spec);
+    let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
+    guards.extend(is_sidecar(&spec.labels).then(|| Guard::Unchanged(Table::Services, state.changed(Table::Services))));
+    guards.extend(host_access::check_service(state, spec, existing)?);
+    guards.extend(required_networks(state, spec)?.into_iter().map(|network| Guard::At(Key::Network(network.id), network.version)));
+    guards.extend(payloads::admission::check_references_exist(state, spec.task_template.container_spec.as_ref())?);
+    Ok(guards)
+}
+
+/// Checks the published ports against all services except `existing`. The guard covers the whole service table.
+fn check_ports(state: &State, spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<Vec<Guard>> {
+    if !has_fixed_ports(spec) {
+        return Ok(Vec::new());
+    }
+    let others = state.services().filter(|s| existing.is_none_or(|existing| existing.id != s.id));
+    let holders =
+        others.map(|s| PortHolder { id: s.id, name: &s.current.spec.name, ports: [published_ports(&s.current.spec), &s.endpoint.ports] });
+    check_ports_free(published_ports(spec), holders)?;
+    Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
+}
+
+/// Returns the cluster networks that a resolved spec needs, including the ingress network.
+pub(in crate::api) fn required_networks<'a>(state: &'a State, spec: &ServiceSpec) -> ApiResult<Vec<&'a Arc<Network>>> {
+    let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
+    let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
+    if swarm_planner::needs_ingress(spec) {
+        needed.push(state.ingress().ok_or(ApiError::NoIngress)?);
+    }
+    Ok(needed)
+}
+
+pub(in crate::api) fn mode_name(mode: &ServiceMode) -> &'static str {
+    if mode.global.is_some() {
+        "global"
+    } else if mode.replicated_job.is_some() {
+        "replicated-job"
+    } else if mode.global_job.is_some() {
+        "global-job"
+    } else {
+        "replicated"
+    }
+}
+
+/// Malformed credentials are ignored here. The response warns about them.
+fn registry_auth(request: &ApiRequest) -> Option<Arc<RegistryAuth>> {
+    RegistryAuth::parse(request.registry_auth()).ok().flatten().map(Arc::new)
+}
+
+fn unused_name(state: &State) -> String {
+    let mut tried = (0..NAME_ATTEMPTS_MAX).map(|_| random_names::name(rand::random()));
+    let free = tried.find(|name| state.service_named(name).is_none());
+    free.unwrap_or_else(|| format!("{}{}", random_names::name(rand::random()), rand::random::<u32>()))
+}
+
+pub(in crate::api) fn published_ports(spec: &ServiceSpec) -> &[PortConfig] {
+    spec.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+fn depends_on_all_services(context: &Context, spec: &ServiceSpec) -> bool {
+    has_fixed_ports(spec)
+        || is_sidecar(&spec.labels)
+        || swarm_routing::has_routing_labels(&spec.labels) && context.store.state().proxy().is_some()
+}
+
+fn has_fixed_ports(spec: &ServiceSpec) -> bool {
+    published_ports(spec).iter().any(|port| port.published_port != 0)
+}

@@ -1,0 +1,80 @@
+//! Handles the endpoints for the grants and the quotas of stacks.
+
+use crate::api::{
+    ApiError, Context,
+    commit::{WritePlan, commit, require_cluster},
+    request::ApiRequest,
+    resolve::ResolveError,
+    services::service_spec,
+    stack_policy,
+    stacks::plan::STACK_OBJECTS_MAX,
+    status::{ApiResult, empty, json},
+};
+use http::StatusCode;
+use std::sync::Arc;
+use swarm_access::{PolicyError, View, check_stack, describe_update, stack_host_access, update_policy};
+use swarm_state::{Change, Guard, Object, Table};
+use swarm_summary::stacks::{describe_stack, find_stack, group_services};
+use swarm_types::access::{GrantKind, Right, StackCheck, StackPolicyUpdate};
+
+pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &group_services(view).into_keys().map(|name| describe_stack(&view.state, name)).collect::<Vec<_>>())
+}
+
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &find_stack(view, &request.target)?)
+}
+
+pub(crate) fn check(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let stack = visible_stack(view, request)?;
+    let mut objects: StackCheck = request.json()?;
+    if objects.services.len() + objects.networks.len() + objects.secrets.len() + objects.configs.len() > STACK_OBJECTS_MAX {
+        return Err(ApiError::TooManyItems { items: "objects in a check", limit: STACK_OBJECTS_MAX });
+    }
+    objects.services = objects.services.into_iter().map(service_spec::complete).collect();
+    json(StatusCode::OK, &check_stack(view, stack, &objects))
+}
+
+pub(crate) fn host_access(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    json(StatusCode::OK, &stack_host_access(view, visible_stack(view, request)?))
+}
+
+pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let update: StackPolicyUpdate = request.json()?;
+    let plan_write = |View { state, .. }: &View| {
+        let mut policy = stack_policy::stored_or_new(state, &request.target);
+        let warnings = update_policy(state, Arc::make_mut(&mut policy), &update)?;
+        let adds_bind = update.grant.values(GrantKind::Bind).next().is_some();
+        let guards = Vec::from_iter(adds_bind.then(|| Guard::Unchanged(Table::StackPolicies, state.changed(Table::StackPolicies))));
+        let changes = vec![Change::update(Object::StackPolicy(policy))];
+        Ok(WritePlan { guards, detail: describe_update(&update), ..WritePlan::new(changes, warnings) })
+    };
+    let warnings = commit(context, request, plan_write).await?;
+    json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
+}
+
+pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |View { state, .. }: &View| {
+        let stack = &request.target;
+        let policy = state.access().policy(stack).ok_or_else(|| not_found("policy of stack", request))?;
+        if let Some(user) = state.access().users().find(|user| user.api.rights.has(Right::Deploy) && user.api.rights.stacks.contains(stack))
+        {
+            return Err(PolicyError::HasDeployer { stack: stack.clone(), user: user.api.name.clone() }.into());
+        }
+        let guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
+        Ok(WritePlan { guards, ..WritePlan::new(vec![Change::delete(&Object::StackPolicy(Arc::clone(policy)))], ()) })
+    };
+    commit(context, request, plan_write).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+fn visible_stack<'a>(view: &View, request: &'a ApiRequest) -> ApiResult<&'a str> {
+    require_cluster(&view.state)?;
+    if view.principal.rights.covers(Some(&request.target)) { Ok(&request.target) } else { Err(not_found("stack", request)) }
+}
+
+fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
+    ResolveError::NotFound { kind, input: request.target.clone() }.into()
+}

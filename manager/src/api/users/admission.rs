@@ -1,0 +1,159 @@
+//! Admits users, their rights and their credentials. A client gives away no more rights, and for no longer, than it has.
+
+use super::credentials;
+use crate::api::{
+    commit::{WritePlan, require_cluster},
+    status::{ApiResult, UserError},
+};
+use std::{sync::Arc, time::Duration};
+use swarm_access::{Denial, View};
+use swarm_protocol::Subject;
+use swarm_state::{Change, Cluster, Guard, Key, Object, State, User};
+use swarm_types::{
+    CredentialId, Role, StackPolicyId, Timestamp,
+    access::{Credential, CredentialRequest, GrantKind, IssuedCredential, Right, Rights, StackPolicy, UserRole},
+};
+
+const NAME_BYTES_MAX: usize = 63;
+const STACKS_MAX: usize = 256;
+/// The admin of a stack can create users until the stack has this many. Each takes memory on every manager.
+const STACK_USERS_MAX: usize = 1000;
+const CREDENTIALS_MAX: usize = 8;
+const EXPIRY_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
+const EXPIRY_MAX: Duration = Duration::from_secs(3653 * 86_400);
+
+pub(in crate::api) fn check_name(state: &State, name: &str) -> Result<(), UserError> {
+    if !is_name(name, ".@-") {
+        return Err(UserError::Name);
+    }
+    state.access().user_named(name).map_or(Ok(()), |_| Err(UserError::Exists(name.to_owned())))
+}
+
+fn is_name(name: &str, punctuation: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    name.len() <= NAME_BYTES_MAX && name.starts_with(is_plain) && name.chars().all(|c| is_plain(c) || punctuation.contains(c))
+}
+
+/// Gives `user` the rights, and restricts the stacks of a deployer. The caller stores the user. The output is the warnings.
+pub(in crate::api) fn plan_rights(view: &View, subject: Subject, user: &mut User, rights: &Rights) -> ApiResult<WritePlan<Vec<String>>> {
+    let View { state, principal } = view;
+    check_rights(rights)?;
+    let name = &user.api.name;
+    if !principal.rights.includes(rights) {
+        return Err(Denial(format!("{principal} cannot give rights outside of its own stacks; an admin of the cluster can")).into());
+    }
+    let outlives = |end| user.api.credentials.iter().any(|credential| credential.expires_at > end);
+    if !user.api.rights.includes(rights) && expiry_max(view, subject).is_some_and(outlives) {
+        return Err(
+            Denial(format!("a credential of user {name} outlives that of {principal}; run `swarm user rotate {name}` first")).into()
+        );
+    }
+    let is_full =
+        |stack: &&String| state.access().users().filter(|user| user.api.rights.stacks.contains(*stack)).count() >= STACK_USERS_MAX;
+    if let Some(stack) = rights.stacks.difference(&user.api.rights.stacks).filter(|_| !principal.is_cluster_admin()).find(is_full) {
+        return Err(Denial(format!("stack {stack} has {STACK_USERS_MAX} users; only an admin of the cluster can add more")).into());
+    }
+    user.api.rights = rights.clone();
+    let mut plan = WritePlan { detail: describe_rights(rights), ..WritePlan::new(Vec::new(), Vec::new()) };
+    for stack in rights.stacks.iter().filter(|_| rights.has(Right::Deploy)) {
+        restrict_stack(state, stack, &mut plan)?;
+    }
+    Ok(plan)
+}
+
+fn check_rights(rights: &Rights) -> Result<(), UserError> {
+    let is_valid = |stack: &String| match rights.role >= UserRole::Deployer {
+        true => is_name(stack, "-"),
+        false => is_name(&stack.to_ascii_lowercase(), "-_."),
+    };
+    if rights.cluster != rights.stacks.is_empty() || rights.stacks.len() > STACKS_MAX {
+        Err(UserError::Scope(STACKS_MAX))
+    } else if let Some(stack) = rights.stacks.iter().find(|stack| !is_valid(stack)) {
+        Err(UserError::Stack(stack.chars().take(2 * NAME_BYTES_MAX).collect()))
+    } else {
+        rights.allow.iter().find(|right| !Right::OPTIONAL.contains(right)).map_or(Ok(()), |right| Err(UserError::Right(*right)))
+    }
+}
+
+fn describe_rights(Rights { role, stacks, cluster, allow }: &Rights) -> String {
+    let scope = if *cluster { "the cluster".to_owned() } else { Vec::from_iter(stacks.iter().map(String::as_str)).join(" ") };
+    allow.iter().fold(format!("{role} of {scope}"), |text, right| format!("{text}, allow {right}"))
+}
+
+fn restrict_stack(state: &State, stack: &str, plan: &mut WritePlan<Vec<String>>) -> Result<(), UserError> {
+    let policy = match state.access().policy(stack) {
+        Some(policy) => StackPolicy::clone(policy),
+        None if state.access().policies().any(|other| other.name.eq_ignore_ascii_case(stack)) => {
+            return Err(UserError::StackCase(stack.to_owned()));
+        }
+        None => StackPolicy::new(StackPolicyId::from_random(rand::random()), stack),
+    };
+    if !policy.grants.has(GrantKind::Managers, "") && state.nodes().all(|node| node.api.spec.role == Role::Manager) {
+        plan.output.push(format!("the cluster has no worker to run stack {stack}; add one, or run `swarm stack grant {stack} --managers`"));
+    }
+    if policy.restricted {
+        plan.guards.push(Guard::At(Key::StackPolicy(policy.id), policy.version));
+        return Ok(());
+    }
+    if state.stack_objects(stack).any(|object| object.as_service().is_some()) {
+        plan.output.push(format!(
+            "the services of stack {stack} are now isolated, and their routes need grants; `swarm stack check -c FILE {stack}` lists them"
+        ));
+    }
+    plan.changes.push(Change::update(Object::StackPolicy(Arc::new(StackPolicy { restricted: true, ..policy }))));
+    Ok(())
+}
+
+/// Adds a new credential and the user to `plan`. The output lacks the addresses.
+pub(in crate::api) fn plan_credential(
+    view: &View,
+    subject: Subject,
+    mut user: User,
+    request: &CredentialRequest,
+    plan: WritePlan<Vec<String>>,
+) -> ApiResult<WritePlan<IssuedCredential>> {
+    let WritePlan { guards, mut changes, output: mut warnings, detail, .. } = plan;
+    let now = crate::now();
+    let expiry =
+        u64::try_from(request.expiry).ok().map(Duration::from_nanos).filter(|expiry| *expiry <= EXPIRY_MAX).ok_or(UserError::Expiry)?;
+    let mut expires_at = now.after(if expiry.is_zero() { EXPIRY_DEFAULT } else { expiry });
+    if let Some(end) = expiry_max(view, subject).filter(|end| *end < expires_at) {
+        warnings.push(format!("the credential expires with your own, at {end}; an admin of the cluster can issue a longer one"));
+        expires_at = end;
+    }
+    if view.state.api_port().is_none() {
+        warnings.push("the API port is off, so the credential has no use yet; run `swarm update --api=on`".to_owned());
+    }
+    user.api.credentials.retain(|credential| request.keep && credential.expires_at > now);
+    user.digests.retain(|id, _| user.api.credentials.iter().any(|credential| credential.id == *id));
+    if user.api.credentials.len() >= CREDENTIALS_MAX {
+        return Err(UserError::Credentials(CREDENTIALS_MAX).into());
+    }
+    let cluster = require_cluster(&view.state)?;
+    let root = cluster.user_ca.clone().map_or_else(|| credentials::create_root(cluster), Ok)?;
+    if cluster.user_ca.is_none() {
+        changes.push(Change::update(Object::Cluster(Arc::new(Cluster { user_ca: Some(root.clone()), ..Cluster::clone(cluster) }))));
+    }
+    let credential = Credential { id: CredentialId::from_random(rand::random()), kind: request.kind, created_at: now, expires_at };
+    let credentials::CredentialMaterial { certificate, key, token, digest } = credentials::issue(&root, user.api.id, &credential)?;
+    user.digests.insert(credential.id, digest);
+    user.api.credentials.push(credential);
+    user.api.updated_at = now;
+    changes.push(Change::update(Object::User(Arc::new(user.clone()))));
+    let issued = IssuedCredential {
+        user: user.api,
+        expires_at,
+        addresses: Vec::new(),
+        ca_certificate: root.chain,
+        certificate,
+        key,
+        token,
+        warnings,
+    };
+    Ok(WritePlan { guards, detail: format!("{detail}, {} until {expires_at}", request.kind), ..WritePlan::new(changes, issued) })
+}
+
+/// Returns the expiry of the client's own credential. An admin of the cluster has no such limit, because it is root on the managers.
+fn expiry_max(view: &View, subject: Subject) -> Option<Timestamp> {
+    super::session_admission::expiry_of(&view.state, subject).filter(|_| !view.principal.is_cluster_admin())
+}

@@ -1,0 +1,119 @@
+//! Handles the endpoints of users. A client sees only the users whose rights its own include.
+
+pub(super) mod admission;
+pub(super) mod credentials;
+pub(super) mod session_admission;
+pub(super) mod sessions;
+
+use crate::api::{
+    ApiError, Context,
+    commit::{WritePlan, commit, require_cluster},
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, empty, json, json_list},
+};
+use admission::{check_name, plan_credential, plan_rights};
+use credentials::port_addresses;
+use http::StatusCode;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_access::View;
+use swarm_state::{Change, Object, State, User};
+use swarm_types::{
+    Finding, Timestamp, UserId, Version,
+    access::{self, CredentialRequest, IssuedCredential, Rights, UserCreate},
+};
+
+/// The doctor warns this long before an expiry, and at most for the last third of the validity.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+
+pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let mut users: Vec<_> = view.state.access().users().filter(|user| view.principal.rights.includes(&user.api.rights)).cloned().collect();
+    users.sort_by(|a, b| a.api.name.cmp(&b.api.name));
+    json_list(users.into_iter().map(|user| user.api.clone()))
+}
+
+pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    json(StatusCode::OK, &resolve::user(view, &request.target)?.api)
+}
+
+pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
+    let UserCreate { name, rights, credential } = request.json()?;
+    let plan_write = |view: &View| {
+        let now = crate::now();
+        let api = access::User {
+            id: UserId::from_random(rand::random()),
+            version: Version::default(),
+            created_at: now,
+            updated_at: now,
+            name: name.clone(),
+            rights: Rights::default(),
+            credentials: Vec::new(),
+        };
+        let mut user = User { api, digests: BTreeMap::new() };
+        let plan = plan_rights(view, request.subject, &mut user, &rights)?;
+        check_name(&view.state, &name)?;
+        plan_credential(view, request.subject, user, &credential, plan)
+    };
+    json(StatusCode::CREATED, &complete_credential(context, commit(context, request, plan_write).await?))
+}
+
+pub(crate) async fn rotate(context: &Context, request: &ApiRequest) -> ApiResult {
+    let credential: CredentialRequest = request.json()?;
+    let plan_write = |view: &View| {
+        let user = User::clone(resolve::user(view, &request.target)?);
+        let detail = format!("earlier credentials {}", if credential.keep { "kept" } else { "revoked" });
+        plan_credential(view, request.subject, user, &credential, WritePlan { detail, ..WritePlan::new(Vec::new(), Vec::new()) })
+    };
+    json(StatusCode::OK, &complete_credential(context, commit(context, request, plan_write).await?))
+}
+
+/// Adds the addresses of the port, and the version of the stored user.
+fn complete_credential(context: &Context, mut issued: IssuedCredential) -> IssuedCredential {
+    let state = context.store.state();
+    issued.addresses = port_addresses(&context.store);
+    if let Some(stored) = state.access().user(issued.user.id).filter(|stored| stored.api.rights == issued.user.rights) {
+        issued.user.version = stored.api.version;
+    }
+    issued
+}
+
+pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
+    let rights: Rights = request.json()?;
+    let version = request.query.version("user")?;
+    let plan_write = |view: &View| {
+        let mut user = User::clone(resolve::user(view, &request.target)?);
+        if user.api.version != version {
+            return Err(ApiError::OutOfSequence);
+        }
+        let mut plan = plan_rights(view, request.subject, &mut user, &rights)?;
+        user.api.updated_at = crate::now();
+        plan.changes.push(Change::update(Object::User(Arc::new(user))));
+        Ok(plan)
+    };
+    let warnings = commit(context, request, plan_write).await?;
+    json(StatusCode::OK, &serde_json::json!({"Warnings": warnings}))
+}
+
+pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |view: &View| {
+        let user = Object::User(Arc::clone(resolve::user(view, &request.target)?));
+        Ok(WritePlan::new(vec![Change::delete(&user)], empty(StatusCode::NO_CONTENT)))
+    };
+    commit(context, request, plan_write).await
+}
+
+/// Reports each user whose last credential has expired or expires soon.
+pub(in crate::api) fn check_credentials(state: &State, now: Timestamp) -> Vec<Finding> {
+    let check = |user: &Arc<User>| {
+        let name = &user.api.name;
+        let last = user.api.credentials.iter().max_by_key(|credential| credential.expires_at)?;
+        (last.expires_at.since(now) <= EXPIRY_NOTICE.min(last.expires_at.since(last.created_at) / 3)).then(|| {
+            let verb = if last.expires_at <= now { "expired" } else { "expires" };
+            let advice = format!("Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`");
+            Finding::warning("users", format!("the credential of user {name} {verb} at {}", last.expires_at), advice)
+        })
+    };
+    state.access().users().filter_map(check).collect()
+}

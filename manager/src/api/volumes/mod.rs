@@ -1,0 +1,13 @@
+//! Serves the requests that reach the volumes on the nodes. All need an admin of the cluster.
+
+pub(super) mod archive;
+pub(super) mod copies;
+pub(super) mod list;
+pub(super) mod records;
+
+use super::{ApiError, Context, status::ApiResult};
+use crate::node_streams::NodeStreams;
+
+fn streams(context: &Context) -> ApiResult<&NodeStreams> {
+    Ok(&context.node_access.as_ref().ok_or(ApiError::NotReady)?.streams)
+}

@@ -1,0 +1,85 @@
+//! Handles the endpoints that move volumes and correct their records.
+
+use crate::api::{
+    ApiError, Context,
+    commit::{WritePlan, commit},
+    request::ApiRequest,
+    resolve,
+    status::{ApiResult, empty, json},
+};
+use http::StatusCode;
+use swarm_access::View;
+use swarm_planner::{VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
+use swarm_state::Node;
+
+pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
+    let node = optional_node(view, request.query.get("node"))?.map(Node::id);
+    let services: Vec<_> = match request.query.get("service") {
+        "" => state.services().filter(|service| view.shows_service(service)).collect(),
+        service => vec![resolve::service(view, service)?],
+    };
+    json(StatusCode::OK, &volume_uses(state, services.into_iter().map(|service| &**service), node))
+}
+
+/// Runs on the leader, because only the leader counts the bytes.
+pub(in crate::api) fn list_moves(context: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    let moves = view.state.volumes().moves();
+    let mut moves: Vec<_> = moves.map(|stored| move_status(&view.state, stored, context.move_progress.copied_bytes(stored.id))).collect();
+    moves.sort_by_key(|status| status.started_at);
+    json(StatusCode::OK, &moves)
+}
+
+pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |view: &View| {
+        let target = optional_node(view, request.query.get("to"))?;
+        let from = request.query.get("from");
+        let (started, changes) = start_move(&view.state, &request.target, from, target, crate::now(), &mut rand::random::<[u8; 16]>)?;
+        let status = move_status(&view.state, &started, 0);
+        let detail = format!("{} from {} to {}", status.volumes.join(", "), status.source, status.target);
+        Ok(WritePlan { detail, ..WritePlan::new(changes, status) })
+    };
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |view: &View| {
+        let (cancelled, changes) = cancel_move(&view.state, &request.target, crate::now())?;
+        Ok(WritePlan { detail: request.target.clone(), ..WritePlan::new(changes, move_status(&view.state, cancelled, 0)) })
+    };
+    json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult {
+    let node = request.query.get("node");
+    let plan_write =
+        |view: &View| Ok(WritePlan { detail: node.to_owned(), ..WritePlan::new(forget_volume(&view.state, &request.target, node)?, ()) });
+    commit(context, request, plan_write).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {
+    let plan_write = |view: &View| {
+        let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
+        let changes = match request.query.get("slot") {
+            "" => adopt_volume(&view.state, &request.target, node, request.query.get("from"), crate::now())?,
+            slot => {
+                let (service, slot) = parse_slot(slot).ok_or(VolumeError::MalformedSlot)?;
+                adopt_slot_volume(&view.state, &request.target, node, service, slot, crate::now())?
+            }
+        };
+        Ok(WritePlan { detail: node.api.description.hostname.clone(), ..WritePlan::new(changes, ()) })
+    };
+    commit(context, request, plan_write).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+fn parse_slot(text: &str) -> Option<(&str, u64)> {
+    let (service, slot) = text.rsplit_once('.')?;
+    swarm_types::validate::check_service_name(service).ok()?;
+    Some((service, slot.parse().ok().filter(|slot| *slot > 0)?))
+}
+
+fn optional_node<'a>(view: &'a View, name: &str) -> Result<Option<&'a Node>, ApiError> {
+    Ok(if name.is_empty() { None } else { Some(resolve::node(view, name)?) })
+}

@@ -1,0 +1,27 @@
+//! Decides which names go to which ACME server.
+
+use std::net::IpAddr;
+use swarm_types::AcmeSpec;
+
+pub(in crate::routes) const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
+const INTERNAL_SUFFIXES: [&str; 6] = [".localhost", ".localdomain", ".local", ".internal", ".lan", ".home.arpa"];
+/// Only a private ACME server can validate these.
+const UNDELEGATED_SUFFIXES: [&str; 5] = [".test", ".example", ".invalid", ".corp", ".home"];
+
+pub(in crate::routes) fn directory_url(acme: &AcmeSpec) -> &str {
+    if acme.directory.is_empty() { LETS_ENCRYPT } else { &acme.directory }
+}
+
+/// A wildcard would need the challenge DNS-01.
+pub(in crate::routes) fn uses_acme(acme: &AcmeSpec, name: &str) -> bool {
+    !acme.email.is_empty() && !name.starts_with('*') && !is_internal(acme, name)
+}
+
+pub(in crate::routes) fn is_internal(acme: &AcmeSpec, name: &str) -> bool {
+    let ends_with_any = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
+    let is_public_ca = [LETS_ENCRYPT, instant_acme::LetsEncrypt::Staging.url()].contains(&directory_url(acme));
+    !name.contains('.')
+        || name.parse::<IpAddr>().is_ok()
+        || ends_with_any(&INTERNAL_SUFFIXES)
+        || (is_public_ca && ends_with_any(&UNDELEGATED_SUFFIXES))
+}

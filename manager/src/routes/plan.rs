@@ -1,0 +1,153 @@
+//! Decides which source serves each name, and which ACME orders run. It has no I/O and no clock.
+
+use super::{
+    acme::{
+        limits::{RateLimits, WEEK},
+        schedule::{self, default_renewal},
+        settings::{directory_url, uses_acme},
+    },
+    compile::has_ready_node,
+    demand::{RoutedNames, SecretIndex},
+};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{AcmeOrder, Certificate, State};
+use swarm_types::{CertificateId, IdSource, ProxySpec, Timestamp, Version};
+
+/// Each order polls once a second. Further names wait for the end of an order.
+const RUNNING_ORDERS_MAX: usize = 8;
+/// Names that have failed leave the other slots to new names, because their validations may take until the timeout.
+const RUNNING_RETRIES_MAX: usize = 5;
+/// Bounds the size of a batch and the time for signing. The commit causes the next pass.
+const WRITES_PER_PASS_MAX: usize = 64;
+
+pub(super) struct PlanInput<'a> {
+    pub(super) state: &'a State,
+    pub(super) proxy: &'a ProxySpec,
+    pub(super) names: &'a RoutedNames,
+    pub(super) secrets: &'a SecretIndex,
+    /// The names whose orders this leader runs.
+    pub(super) running: &'a BTreeSet<String>,
+    pub(super) now: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CertificatePlan {
+    pub(super) puts: Vec<CertificatePut>,
+    pub(super) deletions: Vec<Arc<Certificate>>,
+    /// The orders to start or to continue after the commit, with the spec versions of their names.
+    pub(super) orders: Vec<(String, Version)>,
+    /// The next time at which the same state has another plan.
+    pub(super) wake_at: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+pub(super) struct CertificatePut {
+    pub(super) certificate: Certificate,
+    /// Whether the caller must fill `cluster_signed` with a new certificate.
+    pub(super) needs_signature: bool,
+}
+
+impl CertificatePlan {
+    /// Returns whether `time` has come. Otherwise the plan wakes at that time.
+    fn is_due(&mut self, time: Timestamp, now: Timestamp) -> bool {
+        if time > now {
+            self.wake_at = Some(self.wake_at.map_or(time, |earlier| earlier.min(time)));
+        }
+        time <= now
+    }
+}
+
+pub(super) fn plan_certificates(input: &PlanInput<'_>, ids: &mut dyn IdSource) -> CertificatePlan {
+    let mut plan = CertificatePlan::default();
+    let stored_names = input.state.certificates().map(|certificate| &certificate.name);
+    for name in input.names.keys().chain(input.secrets.names()).chain(stored_names).collect::<BTreeSet<_>>() {
+        let stored = input.state.certificate_named(name);
+        let create = || Certificate::new(CertificateId::from_random(ids.random()), name.clone());
+        let mut certificate = stored.map_or_else(create, |stored| (**stored).clone());
+        let needs_signature = choose_source(input, &mut certificate, &mut plan);
+        end_abandoned_order(input, &mut certificate);
+        if is_obsolete(input, &certificate, &mut plan) {
+            plan.deletions.extend(stored.cloned());
+        } else if needs_signature || stored.is_none_or(|stored| **stored != certificate) {
+            plan.puts.push(CertificatePut { certificate, needs_signature });
+        }
+        if plan.puts.len() + plan.deletions.len() == WRITES_PER_PASS_MAX {
+            break;
+        }
+    }
+    // Orders follow in the next pass, so that they start from stored objects. A validation without a proxy would fail.
+    if plan.puts.is_empty() && plan.deletions.is_empty() && has_ready_node(input.state, input.proxy) {
+        plan_orders(input, &mut plan);
+    }
+    plan
+}
+
+/// Returns whether the cluster's CA must sign a certificate.
+fn choose_source(input: &PlanInput<'_>, certificate: &mut Certificate, plan: &mut CertificatePlan) -> bool {
+    let PlanInput { names, secrets, now, .. } = *input;
+    let is_routed = names.contains_key(&certificate.name);
+    for time in secrets.covering(&certificate.name).flat_map(|secret| [secret.starts_at, secret.expires_at]) {
+        plan.is_due(time, now);
+    }
+    let is_served = is_routed || secrets.has_name(&certificate.name);
+    certificate.secret = secrets.best(&certificate.name, now).filter(|_| is_served).map(|secret| secret.id);
+    let has_acme = certificate.acme.as_ref().is_some_and(|acme| !plan.is_due(acme.keyed.expires_at, now));
+    if certificate.secret.is_some() || has_acme {
+        certificate.cluster_signed = None;
+        return false;
+    }
+    // A leader with a clock in the future has signed a certificate that no client accepts yet.
+    let is_postdated = |issued_at| issued_at > now.after(swarm_pki::NODE_BACKDATE);
+    let signed = certificate.cluster_signed.as_ref();
+    is_routed && signed.is_none_or(|keyed| is_postdated(keyed.issued_at) || plan.is_due(default_renewal(keyed), now))
+}
+
+/// Whether ACME should provide the certificate of a name.
+pub(super) fn needs_acme(proxy: &ProxySpec, names: &RoutedNames, certificate: &Certificate) -> bool {
+    certificate.secret.is_none() && names.contains_key(&certificate.name) && uses_acme(&proxy.acme, &certificate.name)
+}
+
+/// An order without a URL may have reached the server under an earlier leader, so it counts against the limits.
+fn end_abandoned_order(input: &PlanInput<'_>, certificate: &mut Certificate) {
+    let Some(order) = certificate.order.as_ref().filter(|_| !input.running.contains(&certificate.name)) else { return };
+    let can_continue = order.url.is_some() && order.directory == directory_url(&input.proxy.acme);
+    if !can_continue || !needs_acme(input.proxy, input.names, certificate) {
+        let may_be_issued = order.key.is_some();
+        schedule::end_order(certificate, may_be_issued, input.now);
+    }
+}
+
+/// The object outlives its routes while it has a valid certificate or a history, so that a new deployment cannot exceed a limit.
+fn is_obsolete(input: &PlanInput<'_>, certificate: &Certificate, plan: &mut CertificatePlan) -> bool {
+    if input.names.contains_key(&certificate.name) || certificate.secret.is_some() || certificate.order.is_some() {
+        return false;
+    }
+    let expiries = certificate.acme.iter().map(|acme| &acme.keyed).chain(&certificate.cluster_signed).map(|keyed| keyed.expires_at);
+    let history = certificate.ended_orders.iter().map(|order| order.ended_at.after(WEEK));
+    expiries.chain(history).max().is_none_or(|end| plan.is_due(end, input.now))
+}
+
+fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
+    let PlanInput { state, proxy, names, running, now, .. } = *input;
+    let directory = directory_url(&proxy.acme);
+    let mut limits = RateLimits::new(state, directory, now);
+    let is_candidate = |certificate: &&Arc<Certificate>| needs_acme(proxy, names, certificate) && !running.contains(&certificate.name);
+    let mut candidates: Vec<_> = state.certificates().filter(is_candidate).collect();
+    candidates
+        .sort_by_key(|certificate| (certificate.acme.is_none(), certificate.failure.as_ref().map(|failure| failure.at), &certificate.name));
+    for certificate in candidates {
+        let spec_version = names[&certificate.name];
+        let start = schedule::next_attempt(certificate, directory, spec_version).max(limits.earliest_order(certificate).0);
+        let running_max = if certificate.failure.is_some() { RUNNING_RETRIES_MAX } else { RUNNING_ORDERS_MAX };
+        if !plan.is_due(start, now) || running.len() + plan.orders.len() >= running_max {
+            continue;
+        }
+        plan.orders.push((certificate.name.clone(), spec_version));
+        if certificate.order.is_none() {
+            let is_renewal = schedule::issued_by(certificate, directory).is_some();
+            limits.count_order(&certificate.name, now, !is_renewal);
+            let order = Some(AcmeOrder { directory: directory.to_owned(), is_renewal, url: None, challenge: None, key: None });
+            plan.puts.push(CertificatePut { certificate: Certificate { order, ..(**certificate).clone() }, needs_signature: false });
+        }
+    }
+}
