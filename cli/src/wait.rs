@@ -14,8 +14,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Covers an election and a restart of the agent.
 pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(180);
-/// A part of Docker's text.
-const NO_LEADER: &str = "The swarm does not have a leader";
+/// Parts of Docker's texts for an election, and for a local manager that restarts or is too slow to report its status.
+const OUTAGES: [&str; 2] = ["The swarm does not have a leader", "Manager is being prepared"];
 
 struct Pace {
     /// A request on a connection to a rebooted host may never end.
@@ -42,9 +42,9 @@ pub(crate) async fn wait_for<T>(subject: &str, limit: Duration, attempt: impl As
 }
 
 /// For a read that follows work which the next leader continues. Any other error is final.
-pub(crate) async fn outlast_election<T>(mut read: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
+pub(crate) async fn outlast_outage<T>(mut read: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
     let attempt = async || match read().await {
-        Err(error) if error.to_string().contains(NO_LEADER) => Err(error),
+        Err(error) if OUTAGES.iter().any(|text| error.to_string().contains(text)) => Err(error),
         result => Ok(result),
     };
     repeat(OUTAGE_MAX, Pace { attempt_timeout: Duration::MAX, interval_max: Duration::from_secs(1) }, attempt).await?

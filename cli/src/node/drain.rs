@@ -8,7 +8,7 @@ use crate::output::{print_line, print_raw, warn};
 use crate::query::Filters;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
 use crate::volume::moves::{follow_move, start_move};
-use crate::wait::outlast_election;
+use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, volumes::VolumeUse};
 
@@ -65,14 +65,14 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
     let mut screen = Screen::for_stdout();
     let mut slots = BTreeSet::new();
     loop {
-        let tasks: Vec<Task> = outlast_election(async || Ok(cli.api.get(&path).await?)).await?;
+        let tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
         slots.extend(tasks.iter().filter_map(|task| Some((task.service_id?, task.slot))));
         // A task without a service is the network attachment of a standalone container, which a drain does not move.
         let remaining = tasks.iter().filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
         let (waiting, stopping): (Vec<&Task>, Vec<&Task>) = remaining.partition(|task| task.desired_state < TaskState::Shutdown);
         let text = format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
         print_raw(&screen.draw(&ProgressMessage::Line { id: "tasks".to_owned(), text, bar: None }))?;
-        let node: Node = outlast_election(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
+        let node: Node = outlast_outage(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
         if node.spec.availability != Availability::Drain {
             return Err(CliError::new(format!("the availability of node {name} changed to {}", node.spec.availability)));
         }

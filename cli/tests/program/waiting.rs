@@ -15,10 +15,11 @@ fn task(number: u32, state: &str, desired: &str) -> Value {
 }
 
 /// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The twentieth
-/// poll fails, so that no test hangs. The first read of the tasks meets an election.
+/// poll fails, so that no test hangs. The first reads of the tasks meet an election and a slow manager.
 fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
     let polls = AtomicU32::new(0);
     let has_leader = AtomicBool::new(false);
+    let has_manager = AtomicBool::new(false);
     let mut node = node('x', "h1", Value::Null);
     node["Status"]["State"] = node_state.into();
     node["Spec"]["Availability"] = availability.into();
@@ -28,6 +29,9 @@ fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value
         let response = match request.route.as_str() {
             "GET /tasks" if !has_leader.swap(true, Ordering::SeqCst) => {
                 return Some((500, json!({"message": "The swarm does not have a leader."}).to_string()));
+            }
+            "GET /tasks" if !has_manager.swap(true, Ordering::SeqCst) => {
+                return Some((503, json!({"message": "This node is not a swarm manager. Manager is being prepared."}).to_string()));
             }
             "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 20).map(&tasks)?.into(),
             "GET /nodes" => json!([node]),

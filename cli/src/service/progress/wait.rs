@@ -14,7 +14,7 @@ use crate::render::canary::read_canary;
 use crate::service::extensions::schedule::{describe_next_run, read_schedule};
 use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
-use crate::wait::outlast_election;
+use crate::wait::outlast_outage;
 use crate::wording::{reword_update_message, task_in_update_message};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -113,7 +113,7 @@ impl<'a> ServiceWait<'a> {
         loop {
             let mut messages = Vec::new();
             let step = tokio::select! {
-                step = outlast_election(async || self.poll(&mut messages).await) => step,
+                step = outlast_outage(async || self.poll(&mut messages).await) => step,
                 _ = interrupt.recv() => break,
             };
             draw(&messages, if matches!(step, Ok(PollOutcome::Pending)) { &self.failure_report } else { "" })?;
