@@ -2,7 +2,12 @@
 //!
 //! The old task holds the record of the relocation, and passes it to the new one after a success.
 
-use super::{phase::SlotPhase, restart::should_restart, settings::UpdateSettings, step};
+use super::{
+    phase::SlotPhase,
+    restart::should_restart,
+    settings::{UpdateSettings, is_stop_first_singleton},
+    step,
+};
 use crate::{
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
     predicates::{has_open_relocation, is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks, relocation_state},
@@ -85,7 +90,9 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     if new.node_id.is_some() && is_unschedulable(new) {
         return End(Failed, detail.clone());
     }
-    if !is_live(old) || !has_usable_node(pass, old) {
+    // The operator waits for the result of a rebalance, so a move that stops first still has to see its new task run.
+    let has_stopped_first = rebalance_move(old).is_some() && !is_desired(old) && is_stop_first_singleton(&pass.service());
+    if !has_stopped_first && (!is_live(old) || !has_usable_node(pass, old)) {
         return HandOver;
     }
     if pass.is_outdated(old) || pass.is_outdated(new) {

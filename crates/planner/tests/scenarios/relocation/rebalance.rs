@@ -179,6 +179,17 @@ fn a_stop_first_singleton_never_runs_twice() {
         assert_eq!(world.step(), plan.replace('X', &name));
         world.run_agents();
     }
-    world.settle();
+    world.settle_for(5);
     assert_eq!((states(&world), world.spread(&name), world.running(&name)), (vec!["moved"], vec![0, 1], 1));
+}
+
+#[test]
+fn the_move_of_a_stop_first_singleton_fails_if_its_new_task_does() {
+    let mut world = grown(World::with_nodes(1).service_with("a", 1, policy(1, 0)).service_with("b", 1, policy(1, 0)), 2);
+    let name = start_rebalance(&mut world).moves.remove(0).service;
+    world.settle();
+    assert_eq!(states(&world), ["moving"]);
+    world.report(&format!("{name}.1"), TaskState::Failed);
+    world.settle_for(6);
+    assert_eq!((states(&world), world.running(&name)), (vec!["failed"], 1));
 }
