@@ -4,7 +4,9 @@ mod long_query;
 mod patience;
 
 pub(crate) use long_query::LongQuery;
-pub(crate) use patience::{ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs};
+pub(crate) use patience::{
+    ENGINE_REQUEST_TIMEOUT, PING_TIMEOUT, fetch_from_engine, ping_engine, unless_engine_hangs, waits_for_cpu_or_disk,
+};
 pub(crate) use swarm_rpc::node_stream::ByteStream;
 
 use bytes::Bytes;

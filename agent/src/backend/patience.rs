@@ -51,7 +51,7 @@ fn read_work(process: &Path) -> Option<Vec<String>> {
 }
 
 /// The timers of an engine that hangs also use some CPU time, but its threads sleep.
-fn waits_for_cpu_or_disk(process: &Path) -> bool {
+pub(crate) fn waits_for_cpu_or_disk(process: &Path) -> bool {
     let threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten();
     threads.filter_map(|thread| read_stat(&thread.path())).any(|stat| matches!(stat[0].as_str(), "R" | "D"))
 }

@@ -107,14 +107,14 @@ impl NodeLoop {
         std::fs::write(&paths.init, text).map_err(|error| InitError::State(error.to_string()))?;
         let command = manager_command(&self.host.config, &self.host.paths, &record, StartMode::Init(paths.init.clone()));
         tracing::info!(node = %node_id, advertise = %record.advertise_addr, "creating a swarm");
-        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), deadline })
+        Ok(InitAttempt { record, node_id, manager: RunningManager::start(command), started_at: Instant::now(), deadline })
     }
 
     pub(crate) async fn finish_init(&mut self, status: &ManagerStatus) {
         let State::Initializing(init) = std::mem::replace(&mut self.state, State::Inactive { error: String::new() }) else {
             return;
         };
-        let InitAttempt { mut record, node_id, manager, deadline } = *init;
+        let InitAttempt { mut record, node_id, manager, started_at, deadline } = *init;
         let stored = load_certificates(&self.host, node_id);
         record.phase = Phase::Active;
         record.cluster_id = status.cluster_id;
@@ -131,7 +131,7 @@ impl NodeLoop {
                 self.state = State::Member(Box::new(Member::start(self.host.clone(), record, node_id, stored, Some(manager))));
             }
             Err(error) => {
-                self.state = State::Initializing(Box::new(InitAttempt { record, node_id, manager, deadline }));
+                self.state = State::Initializing(Box::new(InitAttempt { record, node_id, manager, started_at, deadline }));
                 self.roll_back_init(InitError::State(error)).await;
             }
         }

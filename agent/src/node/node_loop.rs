@@ -60,6 +60,7 @@ pub(crate) struct InitAttempt {
     pub(crate) record: NodeRecord,
     pub(crate) node_id: NodeId,
     pub(crate) manager: RunningManager,
+    pub(crate) started_at: Instant,
     pub(crate) deadline: Instant,
 }
 
@@ -192,6 +193,14 @@ impl NodeLoop {
                         self.roll_back_init(InitError::Manager("the new manager is not a Raft member".to_owned())).await;
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
+                        let manager = crate::supervisor::ProcessIdentity::of_lock_holder(&self.host.paths.manager_lock);
+                        if let PendingRequest::Init { until, .. } = &mut self.pending
+                            && manager.is_some_and(|manager| manager.is_starved(init.started_at.elapsed()))
+                        {
+                            init.deadline = Instant::now() + INIT_TIMEOUT;
+                            *until = init.deadline;
+                            return;
+                        }
                         let error = "the manager did not become ready in time".to_owned();
                         self.roll_back_init(InitError::Manager(error)).await;
                     }

@@ -168,6 +168,7 @@ impl Supervisor {
             Err(error) => return RunOutcome::Failed(crate::chain(&error)),
         };
         let mut poll_at = Instant::now();
+        let mut silent_since = None;
         let mut replacement = Replacement::of(&process);
         loop {
             // All are cancel-safe.
@@ -191,7 +192,15 @@ impl Supervisor {
                     poll_at = Instant::now();
                 }
                 () = sleep_until(poll_at) => {
+                    let sent_at = Instant::now();
                     let status = status(&self.command.socket).await;
+                    if status.is_some() || sent_at.elapsed() < STATUS_TIMEOUT {
+                        silent_since = None;
+                    } else if silent_since.is_none_or(|since: Instant| process.identity.is_starved(since.elapsed())) {
+                        // The manager keeps its state. The first timeout may only mean that the agent itself was starved.
+                        silent_since.get_or_insert(sent_at);
+                        continue;
+                    }
                     if !self.update_addresses(status.as_ref()).await {
                         tracing::info!("restarting the manager with its new addresses");
                         process.stop(STOP_TIMEOUT).await;
@@ -352,5 +361,56 @@ pub async fn stop_orphan(command: &ManagerCommand) {
     if let Some(mut process) = ManagerProcess::find(command) {
         tracing::info!("stopping a manager that a previous agent left running");
         process.stop(STOP_TIMEOUT).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sys::signal::Signal;
+
+    /// A busy loop stands in for a manager that waits for the CPU.
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_manager_stays_ready_only_while_it_is_starved() {
+        let dir = tempfile::tempdir().unwrap();
+        let [bin, socket, lock, log_file] = ["manager", "socket", "lock", "log"].map(|name| dir.path().join(name));
+        // A file that this process has open for writing during another test's fork cannot be run.
+        let script = r#"printf '#!/bin/sh\necho >"$0.runs"; while [ -e "$0" ]; do :; done' >"$0"; chmod +x "$0""#;
+        assert!(std::process::Command::new("sh").args(["-c", script]).arg(&bin).status().unwrap().success());
+        let _listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let addresses = ManagerAddresses::default();
+        let (_addresses_tx, addresses_rx) = watch::channel(addresses.clone());
+        let (_stop_tx, stop) = watch::channel(None);
+        let (state, mut state_rx) = watch::channel(ManagerState::Ready(Box::default()));
+        let command = ManagerCommand {
+            unit: None,
+            bin,
+            state_dir: PathBuf::new(),
+            certificates: PathBuf::new(),
+            socket,
+            lock,
+            log_file,
+            addresses,
+            log_level: LogLevel::Info,
+            log_format: LogFormat::Text,
+            start: StartMode::Join(Vec::new()),
+        };
+        let process = ManagerProcess::find_or_start(&command, &mut LogFile::new(&command.log_file)).await.unwrap().identity;
+        while !dir.path().join("manager.runs").exists() {
+            assert!(process.is_alive());
+        }
+        let checks = async {
+            sleep(10 * STATUS_TIMEOUT).await;
+            assert!(!state_rx.has_changed().unwrap());
+            process.signal(Signal::SIGSTOP);
+            while process.is_starved(Duration::ZERO) {}
+            let changed = tokio::time::timeout(3 * STATUS_TIMEOUT, state_rx.changed()).await;
+            process.signal(Signal::SIGKILL);
+            changed.unwrap().unwrap();
+        };
+        tokio::select! {
+            () = Supervisor { command, addresses_rx, state, stop }.run() => unreachable!("nothing stops the supervisor"),
+            () = checks => {}
+        }
     }
 }

@@ -26,6 +26,9 @@ use tokio::{
 /// The agent cannot `wait` for a process that is not its child.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A process in an endless loop looks like a starved one, so the agent gives up after this time.
+const STARVATION_MAX: Duration = Duration::from_secs(600);
+
 /// A record lock on a whole file.
 #[expect(clippy::cast_possible_truncation, reason = "both are below 3")]
 const WHOLE_FILE: libc::flock = libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
@@ -48,6 +51,15 @@ impl ProcessIdentity {
 
     pub(crate) fn is_alive(&self) -> bool {
         Self::of(self.pid) == Some(*self)
+    }
+
+    pub(crate) fn of_lock_holder(lock: &Path) -> Option<Self> {
+        Self::of(lock_holder(lock)?)
+    }
+
+    /// Whether a process that has been silent for `silence` only lacks CPU time or waits for its disk. It then has not failed.
+    pub(crate) fn is_starved(&self, silence: Duration) -> bool {
+        silence < STARVATION_MAX && crate::backend::waits_for_cpu_or_disk(Path::new(&format!("/proc/{}", self.pid)))
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -87,7 +99,7 @@ pub(super) enum StartError {
 
 #[derive(Debug)]
 pub(super) struct ManagerProcess {
-    identity: ProcessIdentity,
+    pub(super) identity: ProcessIdentity,
     /// `None` if an earlier agent or systemd started the process.
     child: Option<Child>,
     unit: Option<Unit>,
@@ -110,7 +122,7 @@ impl ManagerProcess {
 
     /// Returns the process that holds the manager's lock. Only the owner of the state directory can take that lock.
     pub(super) fn find(command: &ManagerCommand) -> Option<Self> {
-        let identity = ProcessIdentity::of(lock_holder(&command.lock)?)?;
+        let identity = ProcessIdentity::of_lock_holder(&command.lock)?;
         Some(Self::of(identity, None, command))
     }
 

@@ -92,6 +92,7 @@ pub(super) struct ProxyLoop {
     launch_error: Option<String>,
     backoff: Backoff,
     next_launch_at: Instant,
+    responded_at: Instant,
 }
 
 impl ProxyLoop {
@@ -114,6 +115,7 @@ impl ProxyLoop {
             launch_error: None,
             backoff: LAUNCH_BACKOFF,
             next_launch_at: Instant::now(),
+            responded_at: Instant::now(),
         }
     }
 
@@ -129,7 +131,10 @@ impl ProxyLoop {
             // All are cancel-safe.
             tokio::select! {
                 changed = self.config_rx.changed() => if changed.is_err() { return },
-                Some(received) = OptionFuture::from(self.connection.as_mut().map(ProxyConnection::receive)) => self.check(received).await,
+                Some(received) = OptionFuture::from(self.connection.as_mut().map(ProxyConnection::receive)) => {
+                    self.responded_at = Instant::now();
+                    self.check(received).await;
+                }
                 Some(exit) = OptionFuture::from(self.starting.as_mut().map(|(child, _)| child.wait())) => {
                     let exit = exit.map_or_else(|error| error.to_string(), |status| status.to_string());
                     self.launch_error = Some(self.launcher.last_log_line().unwrap_or(exit));
@@ -168,7 +173,8 @@ impl ProxyLoop {
     }
 
     async fn send_update(&mut self, config: &ProxyConfig, generation: Generation) -> Result<(), ControlError> {
-        if self.starting.is_some() && self.next_launch_at.elapsed() > RESPONSE_TIMEOUT {
+        let silence = self.next_launch_at.elapsed();
+        if self.starting.is_some() && silence > RESPONSE_TIMEOUT && !self.launcher.is_starved(silence).await {
             // A predecessor may still serve, so only the new process ends. `run` sees its exit.
             self.starting.iter_mut().try_for_each(|(child, _)| child.start_kill())?;
         }
@@ -177,6 +183,14 @@ impl ProxyLoop {
             None => self.connection.insert(ProxyConnection::open(&self.launcher.socket).await?),
         };
         self.starting.take_if(|(_, launch_id)| *launch_id == connection.launch_id);
+        let is_overdue = connection.unconfirmed.front().is_some_and(|update| update.at.elapsed() > RESPONSE_TIMEOUT);
+        // A missed heartbeat shows that the whole host was stalled. That time does not count against the proxy.
+        let was_stalled = connection.sent_at.elapsed() > 2 * HEARTBEAT_INTERVAL;
+        if was_stalled || is_overdue && self.launcher.is_starved(self.responded_at.elapsed()).await {
+            connection.unconfirmed.iter_mut().for_each(|update| update.at = Instant::now());
+        } else if is_overdue {
+            return Err(ControlError::Timeout);
+        }
         connection.send_update(config, generation).await
     }
 
@@ -188,6 +202,10 @@ impl ProxyLoop {
                 if self.connection.take().is_some() {
                     tracing::info!(error = chain(&error), "the proxy has ended or handed over");
                 }
+            }
+            Err(ControlError::Timeout) if self.launcher.is_starved(self.responded_at.elapsed()).await => {
+                tracing::warn!("the proxy lacks CPU time or waits for the disk; it keeps serving until a successor runs");
+                self.connection = None;
             }
             Err(error) => {
                 tracing::error!(error = chain(&error), "the agent restarts the proxy");
@@ -275,13 +293,6 @@ impl ProxyConnection {
     }
 
     async fn send_update(&mut self, config: &ProxyConfig, generation: Generation) -> Result<(), ControlError> {
-        // A missed heartbeat shows that the whole host was stalled. That time does not count against the proxy.
-        if self.sent_at.elapsed() > 2 * HEARTBEAT_INTERVAL {
-            self.unconfirmed.iter_mut().for_each(|update| update.at = Instant::now());
-        }
-        if self.unconfirmed.front().is_some_and(|update| update.at.elapsed() > RESPONSE_TIMEOUT) {
-            return Err(ControlError::Timeout);
-        }
         let delta = config.changes_since(&self.sent);
         self.sent = config.clone();
         if delta == ProxyDelta::default() && self.sent_at.elapsed() < HEARTBEAT_INTERVAL {

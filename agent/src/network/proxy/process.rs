@@ -99,6 +99,13 @@ impl Launcher {
         self.access_log.rotate_if_large();
     }
 
+    pub(super) async fn is_starved(&self, silence: Duration) -> bool {
+        let socket = self.socket.clone();
+        // `stop_all` follows a failed scan, and reports it.
+        let processes = crate::blocking::run_blocking(move || find_processes(&socket)).await.unwrap_or_default();
+        processes.iter().any(|process| process.is_starved(silence))
+    }
+
     /// Stops the proxy, and its predecessors that still finish requests.
     pub(super) async fn stop_all(&self) -> io::Result<()> {
         // The log exists before the first process does. A host that never ran a proxy saves the scan of its processes.
