@@ -53,7 +53,12 @@ pub(crate) async fn check_cluster(api: &Api) -> CliResult {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         findings = fetch_findings(api, "cluster").await;
     }
-    report(findings?, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
+    let mut findings = findings?;
+    // A service that was broken before says nothing about the hosts.
+    for finding in findings.iter_mut().flatten().filter(|finding| finding.check == Finding::TASKS) {
+        finding.severity = finding.severity.min(Severity::Warning);
+    }
+    report(findings, false, false).or_else(|error| if error.code() == EXIT_WARNINGS { Ok(()) } else { Err(error) })
 }
 
 /// A node is ready a moment before it serves the published ports.

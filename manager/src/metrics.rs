@@ -4,16 +4,17 @@
 //! reads the local state and needs no quorum.
 
 use crate::{
+    api::{ClusterSurvey, Context},
     blocking,
     controllers::PlannerMetrics,
     dispatcher::Dispatcher,
-    node_reports::AutoscaleStatuses,
     raft::RaftNode,
     store::{Leadership, Store},
 };
 use axum::{Router, extract, response::IntoResponse, routing::get};
 use http::{StatusCode, header::CONTENT_TYPE};
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_access::{Principal, View};
 use swarm_metrics::{Exposition, LabelSet};
 use swarm_planner::{device_statuses, rebalance_status, service_status, waiting_reason};
 use swarm_protocol::paths;
@@ -26,12 +27,12 @@ struct MetricSources {
     raft: RaftNode,
     dispatcher: Dispatcher,
     planner: PlannerMetrics,
-    autoscaling: AutoscaleStatuses,
+    context: Context,
 }
 
-pub(crate) fn router(raft: RaftNode, dispatcher: Dispatcher, planner: PlannerMetrics, autoscaling: AutoscaleStatuses) -> Router {
+pub(crate) fn router(raft: RaftNode, dispatcher: Dispatcher, planner: PlannerMetrics, context: Context) -> Router {
     // The lock allows one scrape at a time, so that clients can occupy at most one core.
-    let sources = Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, autoscaling }));
+    let sources = Arc::new(Mutex::new(MetricSources { raft, dispatcher, planner, context }));
     Router::new().route(paths::INTERNAL_METRICS, get(serve_metrics)).with_state(sources)
 }
 
@@ -62,14 +63,25 @@ impl MetricSources {
         out.add_counter("planner_failed_commits", "Plans that conflicted or could not be stored", self.planner.failed_commits.get());
         if leadership.is_own() {
             add_cluster(&mut out, &store);
+            self.add_problems(&mut out, &store);
             crate::schedule_monitoring::add_schedule_metrics(&mut out, &store.state());
             crate::volumes::add_volume_metrics(&mut out, &store.state());
-            self.autoscaling.add_metrics(&mut out, &store.state());
+            self.context.autoscaling.add_metrics(&mut out, &store.state());
             add_host_access(&mut out, &store.state());
             self.add_services(&mut out, &store.state());
             crate::routes::add_route_metrics(&mut out, &store.state(), crate::now());
         }
         Ok(out.encode())
+    }
+
+    fn add_problems(&self, out: &mut Exposition, store: &Store) {
+        let view = View { state: store.state(), principal: Principal::local() };
+        let starts = ClusterSurvey::new(&view, store.peers()).list_problems(&self.context, &view).into_iter().map(|problem| {
+            let object = problem.object.as_ref().map_or("", |object| &object.name);
+            let labels = [("check", &*problem.check), ("object", object), ("severity", problem.severity.as_str()), ("key", &problem.key)];
+            (LabelSet::new(&labels), problem.since.since(Timestamp::default()).as_secs())
+        });
+        out.add_gauges("problem_start_timestamp_seconds", "The Unix time at which a current problem began", starts);
     }
 
     fn add_services(&self, out: &mut Exposition, state: &State) {

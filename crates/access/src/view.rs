@@ -104,6 +104,12 @@ impl View {
         }
     }
 
+    /// Whether [`Self::redact_error`] hides a part of this error from any client. Such an error must keep its wording.
+    #[must_use]
+    pub fn is_private_error(error: &str) -> bool {
+        QUOTING_ERRORS.iter().any(|(words, _)| error.contains(words))
+    }
+
     /// A principal of named stacks sees only what task lists and progress bars need.
     #[must_use]
     pub fn trim_node<'a>(&self, node: &'a Node) -> Cow<'a, Node> {

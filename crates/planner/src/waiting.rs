@@ -1,9 +1,8 @@
 //! Classifies waiting and restarted tasks for the metrics, the doctor and the web UI.
 
 use crate::{
-    predicates::{ended_by_itself, is_desired, is_unschedulable},
-    scheduler::filters::Filter,
-    volumes::binding::REASON_PREFIX,
+    predicates::{ended_by_itself, is_desired},
+    status_text::TaskError,
 };
 use std::time::Duration;
 use swarm_state::Task;
@@ -22,15 +21,15 @@ pub fn is_slow_start(task: &Task, now: Timestamp) -> bool {
 #[must_use]
 pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
     let state = task.status.state;
-    (is_desired(task) && state < TaskState::Running).then(|| match () {
-        () if is_unschedulable(task) && task.status.err.starts_with(REASON_PREFIX) => "volume",
-        // Only the allocator and the scheduler keep a task pending.
-        () if is_unschedulable(task) => Filter::first_in_explanation(&task.status.err).map_or("network", Filter::label),
-        () if state < TaskState::Assigned => "scheduling",
-        () if task.start_after.is_some_and(|start| start > now) => "restart_delay",
-        () if state == task.desired_state => "predecessor",
-        () if state < TaskState::Ready => "preparing",
-        () => "starting",
+    (is_desired(task) && state < TaskState::Running).then(|| match TaskError::of(task) {
+        Some(TaskError::NoNode(filter)) => filter.label(),
+        Some(TaskError::Volume) => "volume",
+        Some(TaskError::Network) => "network",
+        _ if state < TaskState::Assigned => "scheduling",
+        _ if task.start_after.is_some_and(|start| start > now) => "restart_delay",
+        _ if state == task.desired_state => "predecessor",
+        _ if state < TaskState::Ready => "preparing",
+        _ => "starting",
     })
 }
 

@@ -1,8 +1,8 @@
 //! Defines the data that the manager passes to every summary.
 
-use crate::Tally;
 use serde::Serialize;
 use swarm_access::View;
+use swarm_health::{Tally, Usage};
 use swarm_state::IdMap;
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
@@ -29,37 +29,6 @@ pub struct LatestUsage {
     pub tasks: IdMap<TaskId, Usage>,
     pub services: IdMap<ServiceId, Usage>,
     pub nodes: IdMap<NodeId, NodeUsage>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Usage {
-    #[serde(rename = "CPU")]
-    pub nano_cpus: u64,
-    #[serde(rename = "Memory")]
-    pub memory_bytes: u64,
-}
-
-impl Usage {
-    /// Returns the value for the sort keys `cpu` and `memory`, and zero for all others.
-    pub(crate) fn rank(usage: Option<Self>, sort_key: &str) -> u64 {
-        match (usage, sort_key) {
-            (Some(usage), "cpu") => usage.nano_cpus,
-            (Some(usage), "memory") => usage.memory_bytes,
-            _ => 0,
-        }
-    }
-}
-
-/// Saturates, because a node may report any number.
-impl std::ops::Add for Usage {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self {
-            nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
-            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
-        }
-    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

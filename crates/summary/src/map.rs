@@ -2,13 +2,12 @@
 
 use crate::{
     Inputs, NaturalOrder, Page, Parameters, SummaryError,
-    health::{Phase, SpecComparisons},
     nodes::NodeRow,
-    page::node_name,
     tasks::{service_name, task_name},
 };
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_health::{Phase, SpecComparisons, node_name};
 use swarm_state::{IdMap, Node, Task};
 use swarm_types::{Availability, NodeState, Role, ServiceId, TaskId};
 

@@ -1,8 +1,9 @@
 //! Summarizes nodes, and the effect of a drain.
 
-use crate::{Disk, Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, page::node_name, tally::to_usage, tasks::task_name};
+use crate::{Disk, Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, tasks::task_name};
 use serde::Serialize;
 use swarm_access::resolve;
+use swarm_health::{node_name, to_usage};
 use swarm_planner::{DrainOutcome, preview_drain};
 use swarm_state::{Node, State, Task};
 use swarm_types::{Availability, Labels, NodeId, NodeState, Role, Timestamp, access::Right, volumes::local_volume_sources};

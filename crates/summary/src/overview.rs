@@ -1,7 +1,8 @@
 //! Sums up the cluster for the first screen.
 
-use crate::{Inputs, NaturalOrder, Page, health::Health, nodes::Capacities, services::ServiceRow, tally::is_updating};
+use crate::{Inputs, NaturalOrder, Page, nodes::Capacities, services::ServiceRow};
 use serde::Serialize;
+use swarm_health::{Health, is_updating};
 use swarm_types::NodeState;
 
 const UPDATES_MAX: usize = 10;

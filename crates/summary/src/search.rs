@@ -3,12 +3,12 @@
 use crate::{
     ClusterVolumes, Kind, NaturalOrder, Parameters, Reference,
     lists::{visible_objects, visible_users},
-    page::node_name,
     stacks::group_services,
     tasks::{group_slots, task_name},
 };
 use std::collections::BTreeSet;
 use swarm_access::View;
+use swarm_health::node_name;
 use swarm_state::Task;
 use swarm_types::routes::RouteList;
 

@@ -2,13 +2,11 @@
 
 use crate::{
     Inputs, Kind, NaturalOrder, Page, Parameters, Reference, SummaryError, Usage,
-    health::Health,
     lists::{dependencies, find_object},
-    tally::{limits, reservations},
-    tasks::image_name,
 };
 use serde::Serialize;
 use swarm_access::{View, resolve};
+use swarm_health::{Health, image_name, limits, reservations};
 use swarm_planner::{schedule_status, volume_uses};
 use swarm_state::Service;
 use swarm_types::{

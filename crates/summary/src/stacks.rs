@@ -1,10 +1,11 @@
 //! Summarizes stacks.
 
-use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, health::Health};
+use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use swarm_access::{View, resolve::ResolveError, stack_usage};
 use swarm_deploy::{stack_deployment, stack_history};
+use swarm_health::Health;
 use swarm_planner::service_revisions;
 use swarm_state::{Service, State};
 use swarm_types::{

@@ -1,16 +1,12 @@
 //! Summarizes tasks: the slots of a service or a node, and a single task.
 
-use crate::{
-    Inputs, NaturalOrder, Page, Parameters, Reference, SummaryError, Usage,
-    health::{Phase, SlotKey, slot_key, slot_rank},
-    page::node_name,
-    reasons::Reason,
-};
+use crate::{Inputs, NaturalOrder, Page, Parameters, Reference, SummaryError, Usage};
 use serde::Serialize;
 use std::{cmp::Reverse, sync::Arc};
 use swarm_access::{check_task_access, resolve};
+use swarm_health::{Phase, Reason, SlotKey, container_id, has_container, image_name, node_name, slot_key, slot_rank};
 use swarm_state::{IdMap, State, Task};
-use swarm_types::{ServiceId, TaskId, TaskSpec, TaskState, Timestamp, access::Right};
+use swarm_types::{ServiceId, TaskId, Timestamp, access::Right};
 
 /// The history limit of a cluster may be infinite.
 const HISTORY_MAX: usize = 50;
@@ -138,7 +134,7 @@ impl TaskRow {
             node: task.node_id.and_then(|id| state.node(id)).map(|node| Reference::node(node)),
             image: state.spec(task.spec).map_or("", |spec| image_name(&spec.template)).to_owned(),
             phase: Phase::of(task, state),
-            reason: Reason::of(inputs.view, task, inputs.now).text,
+            reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
             since: task.running_since.filter(|_| Phase::of(task, state) == Phase::Running).unwrap_or(task.updated_at),
             has_container: has_container(task),
             usage: task_usage(inputs, task),
@@ -148,14 +144,6 @@ impl TaskRow {
 
 fn task_usage(inputs: &Inputs<'_>, task: &Task) -> Option<Usage> {
     inputs.usage.tasks.get(&task.id).copied().filter(|_| !task.status.state.is_terminal())
-}
-
-fn container_id(task: &Task) -> &str {
-    task.status.container_status.as_ref().map_or("", |container| &container.container_id)
-}
-
-pub(crate) fn has_container(task: &Task) -> bool {
-    task.status.state >= TaskState::Starting && task.status.state != TaskState::Rejected && !container_id(task).is_empty()
 }
 
 pub(crate) fn task_name(state: &State, task: &Task) -> String {
@@ -171,9 +159,4 @@ pub(crate) fn service_name<'a>(state: &'a State, task: &Task) -> &'a str {
 
 fn host_name<'a>(state: &'a State, task: &'a Task) -> &'a str {
     task.node_id.as_ref().map_or("", |id| state.node(*id).map_or_else(|| id.short(), |node| node_name(node)))
-}
-
-/// Returns the image without its digest.
-pub(crate) fn image_name(template: &TaskSpec) -> &str {
-    template.container_spec.as_ref().and_then(|container| container.image.split('@').next()).unwrap_or_default()
 }

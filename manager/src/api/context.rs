@@ -13,15 +13,21 @@ use crate::{
 use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_pki::ClockFault;
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{NodeDiagnosis, NodeId, RemoteManager};
-use tokio::sync::Mutex;
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
 pub struct ForwardedMarker;
+
+/// The start of the failures and the last error, by the name of a controller.
+pub(crate) type ControllerFailures = watch::Sender<BTreeMap<&'static str, (Instant, String)>>;
 
 pub type ForwardFuture<'a> = BoxFuture<'a, Result<Response<Body>, ForwardError>>;
 
@@ -68,6 +74,8 @@ pub struct Context {
     pub(crate) usage: UsageCache,
     pub(crate) autoscaling: AutoscaleStatuses,
     pub(super) findings: Arc<FindingsCache>,
+    pub(crate) controller_failures: ControllerFailures,
+    pub(super) problem_starts: Arc<std::sync::Mutex<swarm_health::StartTimes>>,
     pub(super) node_access: Option<NodeAccess>,
     pub(super) refusals: Arc<RefusalLimiter>,
     pub(super) external: ExternalCaClient,
@@ -99,6 +107,8 @@ impl Context {
             usage: UsageCache::default(),
             autoscaling: AutoscaleStatuses::default(),
             findings,
+            controller_failures: ControllerFailures::default(),
+            problem_starts: Arc::default(),
             node_access: None,
             refusals: Arc::default(),
             external,

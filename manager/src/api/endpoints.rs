@@ -35,7 +35,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     endpoint("GET", "/swarm", "swarm.inspect", Cluster, Read(cluster::inspect)),
     endpoint("GET", "/swarm/unlockkey", "swarm.unlockkey", Cluster, Read(cluster::unlock_key)),
     endpoint("GET", "/swarm/networks/diagnose", "network.diagnose", Cluster, FanOutRead(|c, r, v| diagnose::networks(c, r, v).boxed())),
-    endpoint("GET", "/swarm/doctor", "swarm.doctor", Cluster, LeaderFanOutRead(|c, _, v| doctor::check_cluster(c, &v.state).boxed())),
+    endpoint("GET", "/swarm/doctor", "swarm.doctor", Cluster, LeaderFanOutRead(|c, _, v| doctor::check_cluster(c, v).boxed())),
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)),
     endpoint("GET", "/swarm/summaries/{id}", "summary.read", Right::Read, FanOutRead(|c, r, v| summaries::get(c, r, v).boxed())),
     endpoint("POST", "/swarm/update", "swarm.update", Cluster, Write(|c, r| cluster::update(c, r).boxed())),

@@ -4,6 +4,7 @@
 //! - A controller is built anew for each term and dropped at its end, with its pass and its jobs. A dropped proposal may still commit.
 //! - No controller runs in a cluster that a newer epoch has replaced, because the nodes may run the tasks of that epoch.
 
+use crate::api::ControllerFailures;
 use crate::store::{Committed, Leadership, Store};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Cluster, Event};
@@ -59,7 +60,11 @@ pub(crate) struct LeaderTerm {
 }
 
 /// Runs until the store stops.
-pub(crate) async fn drive<C: Controller>(store: Store, new_controller: impl Fn(&LeaderTerm) -> C + Send + Sync) {
+pub(crate) async fn drive<C: Controller>(
+    store: Store,
+    failures: ControllerFailures,
+    new_controller: impl Fn(&LeaderTerm) -> C + Send + Sync,
+) {
     let is_superseded = |cluster: &Option<Arc<Cluster>>| cluster.as_ref().is_some_and(|cluster| cluster.superseded_by.is_some());
     let mut leadership_rx = store.leadership();
     let mut cluster_rx = store.watch_cluster();
@@ -72,12 +77,13 @@ pub(crate) async fn drive<C: Controller>(store: Store, new_controller: impl Fn(&
             biased;
             is_open = async { leadership_rx.wait_for(|next| *next != own).await.is_ok() } => if !is_open { return },
             _ = async { cluster_rx.wait_for(is_superseded).await.is_ok() } => {}
-            () = run_term(term, &new_controller) => return,
+            () = run_term(term, &failures, &new_controller) => return,
         }
+        failures.send_if_modified(|failures| failures.remove(C::NAME).is_some());
     }
 }
 
-async fn run_term<C: Controller>(mut term: LeaderTerm, new_controller: &impl Fn(&LeaderTerm) -> C) {
+async fn run_term<C: Controller>(mut term: LeaderTerm, failures: &ControllerFailures, new_controller: &impl Fn(&LeaderTerm) -> C) {
     // The subscription precedes the controller's first read of the state, so no change falls between.
     let mut commits_rx = if C::WATCHES_PAYLOADS { term.store.subscribe() } else { term.store.subscribe_without_payloads() };
     let mut controller = new_controller(&term);
@@ -94,10 +100,12 @@ async fn run_term<C: Controller>(mut term: LeaderTerm, new_controller: &impl Fn(
         let (pause, timeout) = match controller.pass(&term).await {
             Ok(timeout) => {
                 retry.reset();
+                failures.send_if_modified(|failures| failures.remove(C::NAME).is_some());
                 (C::PAUSE, timeout.unwrap_or(IDLE_MAX).min(IDLE_MAX))
             }
             Err(error) => {
                 tracing::warn!(controller = C::NAME, error = crate::chain(&*error), "a pass of the leader has failed; retrying");
+                failures.send_modify(|all| all.entry(C::NAME).or_insert((Instant::now(), String::new())).1 = crate::chain(&*error));
                 (retry.next_delay().max(C::PAUSE), Duration::ZERO)
             }
         };
@@ -181,7 +189,7 @@ mod tests {
         let (store, _log, leadership_tx) = LocalLog::store(State::default());
         let passes = Arc::<Mutex<Vec<u128>>>::default();
         let recorded = Arc::clone(&passes);
-        tokio::spawn(drive(store.clone(), move |_| Recorder { passes: Arc::clone(&recorded), failures: failures + 1 }));
+        tokio::spawn(drive(store.clone(), Default::default(), move |_| Recorder { passes: Arc::clone(&recorded), failures: failures + 1 }));
         let passes_within = async move |time| {
             sleep(time).await;
             std::mem::take(&mut *passes.lock().unwrap())

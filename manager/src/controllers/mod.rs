@@ -63,6 +63,9 @@ struct Starter<'a> {
 impl Starter<'_> {
     fn run<C: Controller>(&self, new_controller: fn(&Dependencies, &LeaderTerm) -> C) {
         let dependencies = self.dependencies.clone();
-        self.loops.spawn(C::NAME, drive(self.store.clone(), move |term| new_controller(&dependencies, term)));
+        self.loops.spawn(
+            C::NAME,
+            drive(self.store.clone(), dependencies.context.controller_failures.clone(), move |term| new_controller(&dependencies, term)),
+        );
     }
 }

@@ -154,7 +154,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
         let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
-        tokio::spawn(drive(store.clone(), |term| PlannerController::new(term, PlannerMetrics::default())));
+        tokio::spawn(drive(store.clone(), Default::default(), |term| PlannerController::new(term, PlannerMetrics::default())));
         for (next, empty_batches) in [
             (Leadership::Local { term: 1 }, 0),
             (Leadership::None, 0),

@@ -173,7 +173,7 @@ async fn start(
         raft.clone(),
         dispatcher.clone(),
         controllers.planner_metrics.clone(),
-        context.autoscaling.clone(),
+        context.clone(),
     ));
     let local = local.merge(node_streams::private_router(handlers.streams.clone(), identity.node_id, move |access| {
         api::record_remote_access(&context, access)

@@ -24,6 +24,6 @@ mod tests;
 
 pub(crate) use acme::client::ProxyBarrier;
 pub(crate) use compile::{changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui};
-pub(crate) use monitoring::{add_route_metrics, check_routes};
+pub(crate) use monitoring::{add_route_metrics, check_proxy};
 pub(crate) use served::{affects_certificates, pending_challenges, served_certificates};
 pub(crate) use status::visible_routes;

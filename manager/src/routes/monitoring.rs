@@ -7,18 +7,21 @@ use super::{
     },
     status::{CERTIFICATE_CHECK, ROUTE_CHECK, check_nodes, list_routes},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use swarm_metrics::{Exposition, LabelSet};
 use swarm_state::State;
-use swarm_types::{Finding, Severity, Timestamp, routes::RouteStatus};
+use swarm_types::{
+    Finding, Severity, Timestamp,
+    routes::{RouteList, RouteStatus},
+};
 
-pub(crate) fn check_routes(state: &State, now: Timestamp) -> Vec<Finding> {
+/// Returns the checks that all routes pass, and the problem of a proxy without a node.
+pub(crate) fn check_proxy(state: &State, list: &RouteList) -> Vec<Finding> {
     let Some(proxy) = state.proxy() else { return Vec::new() };
-    let problems = check_nodes(state, proxy).into_iter().chain(list_routes(state, now).routes.into_iter().flat_map(|route| route.problems));
-    let mut messages = BTreeSet::new();
-    let mut findings: Vec<_> = problems.filter(|finding| messages.insert(finding.message.clone())).collect();
+    let mut findings = Vec::from_iter(check_nodes(state, proxy));
     for (check, message) in [(ROUTE_CHECK, "every route has a healthy task"), (CERTIFICATE_CHECK, "every route has its certificates")] {
-        if findings.iter().all(|finding| finding.check != check) {
+        let mut problems = list.routes.iter().flat_map(|route| &route.problems);
+        if problems.all(|finding| (finding.check == CERTIFICATE_CHECK) != (check == CERTIFICATE_CHECK)) {
             findings.push(Finding::ok(check, message));
         }
     }

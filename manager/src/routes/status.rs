@@ -20,7 +20,6 @@ use swarm_access::View;
 use swarm_planner::service_status;
 use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
 use swarm_state::{Certificate, Node, State};
-use swarm_summary::problems::NO_HEALTHY_TASK;
 use swarm_template::human;
 use swarm_types::{
     CERTIFICATE_LABEL, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity, Timestamp,
@@ -28,7 +27,7 @@ use swarm_types::{
 };
 
 pub(super) const ROUTE_CHECK: &str = "route";
-pub(super) const CERTIFICATE_CHECK: &str = "route-certificate";
+pub(super) const CERTIFICATE_CHECK: &str = Finding::ROUTE_CERTIFICATE;
 const LABEL_ADVICE: &str = "Correct the labels of the service";
 /// Only the operator can renew a secret. Certbot renews 30 days before the expiry.
 const SECRET_TIME_LEFT_MIN: Duration = Duration::from_secs(14 * 86_400);
@@ -151,7 +150,7 @@ impl StatusView<'_> {
         let name = self.service_name(id);
         let finding = if tasks.desired_tasks == 0 { Finding::warning } else { Finding::error };
         let advice = format!("See `swarm service ps --no-trunc {name}`");
-        (tasks.running_tasks == 0).then(|| finding(ROUTE_CHECK, format!("service {name} {NO_HEALTHY_TASK}"), advice))
+        (tasks.running_tasks == 0).then(|| finding(Finding::TASKS, format!("service {name} has no healthy task"), advice))
     }
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {

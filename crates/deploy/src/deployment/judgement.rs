@@ -2,11 +2,12 @@
 
 use super::{
     LeaderTime,
-    observation::{Observation, is_paused, is_updating, may_execute, update_state},
+    observation::{Observation, is_paused, may_execute, update_state},
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_planner::ended_by_itself;
+use swarm_health::is_updating;
+use swarm_planner::{ended_by_itself, has_failed_update};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{TaskState, Timestamp, UpdateState, deploy::ServicePhase};
 
@@ -35,8 +36,9 @@ impl Judge<'_> {
             self.record_failed_update(step, service, ServicePhase::Failed);
         } else if self.have_tasks_failed(step, observed) {
             step.phase = ServicePhase::Failed;
-            step.message =
-                Some(observed.describe_trouble()).filter(|text| !text.is_empty()).unwrap_or_else(|| "its tasks keep failing".to_owned());
+            step.message = Some(observed.describe_trouble(self.state))
+                .filter(|text| !text.is_empty())
+                .unwrap_or_else(|| "its tasks keep failing".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase) {
@@ -93,7 +95,8 @@ impl Judge<'_> {
         let failed = self.state.tasks_of_service(service.id).filter(|task| ended_by_itself(task) && task.created_at >= step.started_at);
         step.phase = phase;
         step.message = service.update.iter().map(|update| &*update.message).collect();
-        step.failed_task = failed.max_by_key(|task| (step.message.contains(task.id.as_str()), task.updated_at)).map(|task| task.id);
+        step.failed_task =
+            failed.max_by_key(|task| (service.update.iter().any(|it| has_failed_update(task, it)), task.updated_at)).map(|task| task.id);
     }
 
     /// The timeout rests while a canary waits or a migration runs, and during the delays that an update policy asks for.

@@ -1,6 +1,7 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
 use std::{collections::BTreeMap, time::Duration};
+use swarm_health::Reason;
 use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp, UpdateState};
@@ -24,10 +25,6 @@ pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
 
 pub(super) fn is_paused(service: &Service) -> bool {
     matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
-}
-
-pub(super) fn is_updating(service: &Service) -> bool {
-    matches!(update_state(service), Some(UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 /// The tasks of each slot, oldest first. The node identifies the slot of a global service.
@@ -158,14 +155,10 @@ impl<'a> Observation<'a> {
     }
 
     /// Says why the service is not ready. Empty if nothing has gone wrong.
-    pub(super) fn describe_trouble(&self) -> String {
+    pub(super) fn describe_trouble(&self, state: &State) -> String {
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
-        match self.exhausted.first().or(blocked).copied().or(self.last_failure) {
-            Some(task) if !task.status.err.is_empty() => task.status.err.clone(),
-            Some(task) if ended_by_itself(task) => format!("task {} has exited", task.id),
-            Some(task) => format!("task {} was stopped, and its restart policy allows no replacement", task.id),
-            None => String::new(),
-        }
+        let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
+        task.map(|task| Reason::of_fault(state, task, task.updated_at).text).unwrap_or_default()
     }
 }
 

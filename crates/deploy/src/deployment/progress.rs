@@ -6,6 +6,7 @@ use super::{
 };
 use crate::history::{count_of, revision_of, visible_stack};
 use swarm_access::View;
+use swarm_health::Reason;
 use swarm_planner::{canary_count, canary_tasks, is_desired};
 use swarm_state::{DeploymentStep, Service, Stack, State};
 use swarm_types::{
@@ -52,7 +53,9 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             desired: observed.map_or(planned.unwrap_or(1), |observed| observed.desired),
             message: match step.phase {
                 ServicePhase::Waiting => view.describe_wait(step).unwrap_or_default(),
-                ServicePhase::Updating if !deployment.outcome.is_final() => observed.map(describe_update).unwrap_or_default(),
+                ServicePhase::Updating if !deployment.outcome.is_final() => {
+                    observed.map(|it| describe_update(state, it)).unwrap_or_default()
+                }
                 ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
                 _ => step.message.clone(),
             },
@@ -80,12 +83,13 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
     let desired = canary_count(service);
     let running = canary_tasks(state, service).filter(|task| is_desired(task) && task.status.state == TaskState::Running).count() as u64;
     let troubled = canary_tasks(state, service).filter(|task| running < desired && !task.status.err.is_empty());
-    let message = troubled.max_by_key(|task| task.updated_at).map_or(progress.message, |task| task.status.err.clone());
+    let message =
+        troubled.max_by_key(|task| task.updated_at).map_or(progress.message, |task| Reason::of(state, task, task.updated_at).text);
     ServiceProgress { ready: running.min(desired), desired, message, ..progress }
 }
 
-fn describe_update(observed: &Observation<'_>) -> String {
-    match observed.describe_trouble() {
+fn describe_update(state: &State, observed: &Observation<'_>) -> String {
+    match observed.describe_trouble(state) {
         _ if observed.is_ready() => "verifying that the tasks are stable".to_owned(),
         trouble if trouble.is_empty() && is_paused(observed.service) => "the paused update resumes when its new tasks run".to_owned(),
         trouble => trouble,

@@ -91,8 +91,9 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
         for step in stack.deployment.steps.iter_mut().filter(|step| is_open(step.phase)) {
             let Some(observed) = view.observations.get(&*step.name) else { continue };
             step.phase = ServicePhase::Failed;
-            step.message =
-                Some(observed.describe_trouble()).filter(|text| !text.is_empty()).unwrap_or_else(|| "its tasks are not ready".to_owned());
+            step.message = Some(observed.describe_trouble(&state))
+                .filter(|text| !text.is_empty())
+                .unwrap_or_else(|| "its tasks are not ready".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }

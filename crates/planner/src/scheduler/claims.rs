@@ -11,6 +11,7 @@ use crate::{
     accounting::loads::Loads,
     predicates::{has_anonymous_volume, is_unplaced},
     specs::template::Templates,
+    status_text::is_rejected_by,
     volumes::{binding::Binding, records::VolumeRecords},
 };
 use std::collections::BTreeSet;
@@ -30,7 +31,7 @@ pub(crate) fn claim_nodes(state: &State, waiting: &BTreeSet<ServiceId>, template
 
 fn claim_of(state: &State, service: ServiceId, templates: &Templates, loads: &Loads) -> Option<NodeId> {
     loads.affinities.rules(service)?;
-    let is_kept_out = |task: &Task| is_unplaced(task) && task.node_id.is_none() && Filter::NeverWith.is_in_explanation(&task.status.err);
+    let is_kept_out = |task: &Task| is_unplaced(task) && task.node_id.is_none() && is_rejected_by(task, Filter::NeverWith);
     let task = state.tasks_of_service(service).find(|task| is_kept_out(task))?;
     let data_node = if let Binding::Node { node, .. } = VolumeRecords::new(state).binding(task, templates) { Some(node) } else { None };
     node_to_claim(state, &PlacementRequest::of(state, service, templates.get(task.spec)?), data_node, loads)

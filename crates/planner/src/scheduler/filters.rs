@@ -15,7 +15,7 @@ use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_
 
 /// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Filter {
+pub enum Filter {
     Ready,
     Resource,
     Plugin,
@@ -30,7 +30,7 @@ pub(crate) enum Filter {
     NeverWith,
 }
 
-const FILTERS: [Filter; 12] = [
+pub(crate) const FILTERS: [Filter; 12] = [
     Filter::Ready,
     Filter::Resource,
     Filter::Plugin,
@@ -45,7 +45,7 @@ const FILTERS: [Filter; 12] = [
     Filter::NeverWith,
 ];
 
-const NO_NODE: &str = "no suitable node";
+pub(crate) const NO_NODE: &str = "no suitable node";
 
 /// The requirements of a group of identical tasks.
 #[derive(Debug, Clone)]
@@ -196,18 +196,6 @@ impl FilterFailures {
 }
 
 impl Filter {
-    /// Returns the most frequent filter of a text from [`FilterFailures::explain`], and `None` for any other text. A task stores only that
-    /// text, which Docker defines.
-    pub(crate) fn first_in_explanation(text: &str) -> Option<Self> {
-        let reasons = text.strip_prefix(NO_NODE)?;
-        let found = FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
-        Some(found.min().map_or(Self::Ready, |(_, filter)| filter))
-    }
-
-    pub(crate) fn is_in_explanation(self, text: &str) -> bool {
-        text.contains(self.phrase())
-    }
-
     /// Names the filter in the metrics.
     pub(crate) fn label(self) -> &'static str {
         match self {
@@ -224,7 +212,7 @@ impl Filter {
         }
     }
 
-    pub(super) fn phrase(self) -> &'static str {
+    pub(crate) fn phrase(self) -> &'static str {
         match self {
             Self::Ready => "not available for new tasks",
             Self::Resource => "insufficient resources",
@@ -266,6 +254,7 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::TaskError;
 
     #[test]
     fn reasons_use_dockers_texts_and_are_sorted_by_frequency() {
@@ -290,9 +279,9 @@ mod tests {
         for filter in FILTERS {
             let mut failures = FilterFailures([1; FILTERS.len()]);
             failures.record(filter);
-            assert_eq!(Filter::first_in_explanation(&failures.explain()), Some(filter));
+            assert_eq!(TaskError::parse_pending(&failures.explain()), TaskError::NoNode(filter));
         }
-        assert_eq!(Filter::first_in_explanation(&FilterFailures::default().explain()), Some(Filter::Ready));
+        assert_eq!(TaskError::parse_pending(&FilterFailures::default().explain()), TaskError::NoNode(Filter::Ready));
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Lists the named volumes of all engines, and the recorded ones that no engine reports.
 
-use crate::{Kind, NaturalOrder, Page, Parameters, Reference, SummaryError, page::node_name};
+use crate::{Kind, NaturalOrder, Page, Parameters, Reference, SummaryError};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashSet},
     sync::Arc,
 };
 use swarm_access::View;
+use swarm_health::node_name;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
 use swarm_state::{CopyState, Node, Task};
 use swarm_types::{MountType, NodeId, NodeState, SharedSpec, volumes::expand_source};

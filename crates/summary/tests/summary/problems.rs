@@ -163,3 +163,39 @@ fn a_clean_exit_without_attempts_left_and_a_global_job_without_a_node_are_proble
     world.run(30);
     assert_eq!(columns(&world.problems(""), "Title"), ["any runs 0 of 1 task", "job runs on no node"]);
 }
+
+#[test]
+fn a_problem_keeps_its_key_and_its_start_until_it_ends() {
+    let mut world = World::with_nodes(1);
+    let mut starts = swarm_health::StartTimes::default();
+    let mut list_after = |world: &mut World, seconds| {
+        world.run(seconds);
+        let mut problems = world.find_problems();
+        starts.backdate(&mut problems, world.now);
+        Vec::from_iter(problems.into_iter().map(|problem| (problem.key, problem.since)))
+    };
+    let disk = |world: &World, text| Finding::warning("disk", text, "").on_node(Some(world.node_id("n1")), "");
+    world.deploy("web", "crash", replicas(1));
+    world.findings = vec![disk(&world, "9 MiB are free")];
+    let first = list_after(&mut world, 20);
+    assert_eq!(first[1], (format!("disk/{}", world.node_id("n1")), world.now));
+    assert!(world.now.since(first[0].1).as_secs() > 15, "the state has the time of the first crash");
+    world.findings = vec![disk(&world, "3 MiB are free")];
+    for _ in 0..8 {
+        assert_eq!(list_after(&mut world, 60), first);
+    }
+    let findings = std::mem::take(&mut world.findings);
+    assert_eq!(list_after(&mut world, 100).len(), 1);
+    world.findings = findings;
+    assert_eq!(list_after(&mut world, 1)[1].1, world.now);
+}
+
+#[test]
+fn the_reason_for_a_deployment_can_still_be_redacted() {
+    let mut world = World::with_nodes(1);
+    world.view.principal.rights.role = UserRole::Viewer;
+    world.error = Some("invalid environment variable: SCRIPT=exec: \"hunter2\"");
+    world.deploy("web", "crash", replicas(1));
+    world.run(5);
+    assert_eq!(world.problem_text(""), "web runs 0 of 1 task | Invalid environment variable <redacted>.");
+}

@@ -2,7 +2,7 @@
 
 use crate::world::{World, columns, replicas};
 use serde_json::{Value, json};
-use swarm_summary::{ClusterVolumes, problems::findings, services};
+use swarm_summary::{ClusterVolumes, services};
 use swarm_types::NodeState;
 
 fn rows(world: &World) -> Vec<String> {
@@ -24,7 +24,7 @@ fn a_scheduled_job_is_a_problem_only_from_a_failed_run_to_a_good_one() {
         world.deploy("shop_backup", "crash", every_minute(mode));
         world.run(60);
         assert_eq!(world.problem_text(""), "The last run of shop_backup failed | The container exited with code 3.");
-        assert_eq!(findings(&world.view, world.now)[0].check, "schedule");
+        assert_eq!(world.find_problems()[0].check, "schedule");
 
         world.deploy("shop_backup", "exit", every_minute(mode));
         world.run(60);

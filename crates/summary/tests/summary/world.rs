@@ -112,7 +112,20 @@ impl World {
     }
 
     pub(crate) fn problems(&self, query: &str) -> Value {
-        self.get(|inputs, parameters| problems::list(inputs, parameters, &RouteList::default(), &Vec::from_iter(&self.findings)), query)
+        self.get(|inputs, parameters| problems::list(inputs.view, parameters, self.find_problems()), query)
+    }
+
+    pub(crate) fn find_problems(&self) -> Vec<swarm_health::Problem> {
+        let Self { ref view, now, ref findings, .. } = *self;
+        let tally = &Tally::new(view, now);
+        swarm_health::find_problems(&swarm_health::Observations {
+            view,
+            now,
+            tally,
+            routes: &RouteList::default(),
+            findings,
+            autoscaling: &|_| None,
+        })
     }
 
     pub(crate) fn problem_text(&self, query: &str) -> String {

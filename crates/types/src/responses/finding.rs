@@ -1,6 +1,6 @@
 //! Defines the response of `GET /swarm/doctor`, which is a list of findings. Docker has no such endpoint.
 
-use crate::{NodeId, text_enum::text_enum};
+use crate::{NodeId, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
 text_enum! {
@@ -28,9 +28,17 @@ pub struct Finding {
     pub message: String,
     /// The action that the operator should take. Empty if the check passed.
     pub advice: String,
+    /// The key of the problem in the web UI and in the metrics. Only the leader sets it, like the start of the problem.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
 }
 
 impl Finding {
+    /// A service lacks tasks, or its update has failed.
+    pub const TASKS: &str = "tasks";
+    pub const ROUTE_CERTIFICATE: &str = "route-certificate";
     /// The leader merges the findings of this check into one.
     pub const ADOPTION: &str = "adoption";
     /// The leader turns encryption on only if every node passes this check and [`Self::WIREGUARD_PATH`]. 0.1 lacks it.

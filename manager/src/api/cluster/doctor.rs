@@ -1,4 +1,4 @@
-//! Runs the cluster's checks of `swarm doctor`, and collects the findings of all nodes.
+//! Collects what `crates/health` needs beside the state, for the doctor, the web UI and the metrics. Only the doctor waits for the nodes.
 
 use crate::{
     api::{
@@ -6,40 +6,90 @@ use crate::{
         commit::require_cluster,
         status::{ApiResult, json},
     },
+    routes::{check_proxy, visible_routes},
     store::Peer,
 };
 use http::StatusCode;
-use std::collections::BTreeMap;
-use swarm_access::{Principal, View};
+use std::{collections::BTreeMap, time::Duration};
+use swarm_access::View;
+use swarm_health::{Observations, Problem, Tally, find_problems, node_name};
 use swarm_pki::RootBundle;
-use swarm_planner::{SLOW_START, is_slow_start};
 use swarm_protocol::DiagnoseRequest;
-use swarm_state::{Node, Service, State, Task};
-use swarm_template::human;
-use swarm_types::{Finding, Labels, NodeState, PortHandover, TaskState, Timestamp};
+use swarm_state::{Node, State};
+use swarm_types::{Finding, Labels, NodeState, PortHandover, Severity, Timestamp, routes::RouteList};
 
+/// A controller also fails during a conflict or an election.
+const CONTROLLER_GRACE: Duration = Duration::from_secs(30);
 /// The default lifetime of a node certificate. It leaves time for a rotation that waits for nodes that are down.
 const ROOT_DAYS_MIN: u64 = 90;
 
-pub(crate) async fn check_cluster(context: &Context, state: &State) -> ApiResult {
-    let now = crate::now();
-    let mut findings = check_quorum(&context.store.peers());
-    findings.push(check_root(&require_cluster(state)?.api.tls_info.trust_root, now));
-    findings.push(super::encryption::check_exposure(state));
-    findings.extend(check_tasks(state, now));
-    findings.extend(swarm_summary::problems::findings(&View { state: state.clone(), principal: Principal::local() }, now));
-    findings.extend(state.services().filter_map(|service| check_autoscaling(context, service)));
-    findings.extend(crate::routes::check_routes(state, now));
-    findings.extend(crate::api::users::check_credentials(state, now));
+/// The passes over the whole view that the problems share with the other summaries.
+pub(crate) struct ClusterSurvey {
+    pub(in crate::api) now: Timestamp,
+    pub(in crate::api) peers: Vec<Peer>,
+    pub(in crate::api) tally: Tally,
+    pub(in crate::api) routes: RouteList,
+}
+
+impl ClusterSurvey {
+    pub(crate) fn new(view: &View, peers: Vec<Peer>) -> Self {
+        let now = crate::now();
+        Self { now, peers, tally: Tally::new(view, now), routes: visible_routes(view, now) }
+    }
+
+    /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run their checks only while the API port is on.
+    pub(crate) fn list_problems(&self, context: &Context, view: &View) -> Vec<Problem> {
+        let is_responsive = |node: &Node| node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive;
+        let is_current = |finding: &&Finding| match finding.check.as_str() {
+            "node" | "quorum" | "session" => false,
+            "manager-path" if self.peers.iter().any(|peer| peer.reachable == Some(false)) => false,
+            _ => finding.node_id.and_then(|id| view.state.node(id)).is_some_and(|node| is_responsive(node)),
+        };
+        let cached = (view.principal.is_cluster_admin() && view.state.api_port().is_some()).then(|| context.findings.current());
+        self.evaluate(context, view, &mut cached.unwrap_or_default().iter().filter(is_current).cloned().collect())
+    }
+
+    /// Adds the checks of the managers to the `findings` of the nodes.
+    fn evaluate(&self, context: &Context, view: &View, findings: &mut Vec<Finding>) -> Vec<Problem> {
+        let Self { now, ref peers, ref tally, ref routes } = *self;
+        findings.extend(check_quorum(&view.state, peers));
+        findings.push(super::encryption::check_exposure(&view.state));
+        findings.extend(check_proxy(&view.state, routes));
+        if let Some(cluster) = view.state.cluster() {
+            findings.push(check_root(&cluster.api.tls_info.trust_root, now));
+            merge_adoption(findings, &cluster.api.spec.labels);
+        }
+        for (name, (_, error)) in context.controller_failures.borrow().iter().filter(|(_, (since, _))| since.elapsed() > CONTROLLER_GRACE) {
+            let message = format!("the leader's controller {name:?} keeps failing: {error}");
+            findings.push(Finding::error("controller", message, "Read the log of the leader"));
+        }
+        let mut problems =
+            find_problems(&Observations { view, now, tally, routes, findings, autoscaling: &|it| context.autoscaling.status(it) });
+        context.problem_starts.lock().expect("the lock is not poisoned").backdate(&mut problems, now);
+        problems
+    }
+}
+
+/// Responds with the problems, and with the checks that have passed.
+pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let survey = ClusterSurvey::new(view, context.store.peers());
     let responses = context.forward.diagnose(DiagnoseRequest { network: None, run_checks: true }).await;
     let mut responses: BTreeMap<_, _> = responses.into_iter().map(|response| (response.node_id, response.findings)).collect();
-    for node in state.nodes() {
+    let mut findings = Vec::new();
+    for node in view.state.nodes() {
         let id = Some(node.id());
         let reported = responses.remove(&id).filter(|reported| !reported.is_empty());
-        let of_node = reported.unwrap_or_else(|| vec![describe_silent_node(node, now)]);
+        let of_node = reported.unwrap_or_else(|| Vec::from_iter(describe_silent_node(node)));
         findings.extend(of_node.into_iter().map(|finding| finding.on_node(id, &node.api.description.hostname)));
     }
-    merge_adoption(&mut findings, &require_cluster(state)?.api.spec.labels);
+    let problems = survey.evaluate(context, view, &mut findings);
+    findings.retain(|finding| finding.severity == Severity::Ok);
+    findings.extend(problems.iter().all(|it| it.check != Finding::TASKS).then(|| Finding::ok(Finding::TASKS, "no service has a fault")));
+    for problem in problems {
+        let hostname = problem.node.and_then(|id| view.state.node(id)).map(|node| node.api.description.hostname.clone());
+        findings.push(Finding { hostname: hostname.unwrap_or_default(), ..problem.into_finding() });
+    }
     json(StatusCode::OK, &findings)
 }
 
@@ -56,9 +106,11 @@ fn merge_adoption(findings: &mut Vec<Finding>, cluster_labels: &Labels) {
     }
 }
 
-pub(in crate::api) fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
+fn check_quorum(state: &State, peers: &[Peer]) -> Vec<Finding> {
+    let locate =
+        |Peer { node_id, addr, .. }: &Peer| state.node(*node_id).map_or(addr.clone(), |node| format!("{addr} ({})", node_name(node)));
     let voters = peers.iter().filter(|peer| peer.voter);
-    let unreachable: Vec<_> = voters.clone().filter(|peer| peer.reachable == Some(false)).map(|peer| peer.addr.as_str()).collect();
+    let unreachable: Vec<_> = voters.clone().filter(|peer| peer.reachable == Some(false)).map(locate).collect();
     let total = voters.count();
     let message = format!("{} of {total} managers are reachable, and the quorum is {}", total - unreachable.len(), total / 2 + 1);
     let quorum = match unreachable.join(", ") {
@@ -76,7 +128,7 @@ pub(in crate::api) fn check_quorum(peers: &[Peer]) -> Vec<Finding> {
     std::iter::once(quorum).chain(learners).collect()
 }
 
-pub(in crate::api) fn check_root(pem: &str, now: Timestamp) -> Finding {
+fn check_root(pem: &str, now: Timestamp) -> Finding {
     const ADVICE: &str = "Run `swarm ca --rotate`";
     let days = match RootBundle::from_pem(pem) {
         Ok(roots) => Timestamp::from_system(roots.not_after()).since(now).as_secs() / 86_400,
@@ -90,64 +142,21 @@ pub(in crate::api) fn check_root(pem: &str, now: Timestamp) -> Finding {
     }
 }
 
-fn describe_silent_node(node: &Node, now: Timestamp) -> Finding {
-    let status = &node.api.status;
+/// The state explains a node that is down.
+fn describe_silent_node(node: &Node) -> Option<Finding> {
     let advice = format!("Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone", node.id());
-    match status.state {
-        NodeState::Ready => Finding::error("node", "the node sent no results", "Run `swarm doctor --local` on that host"),
-        NodeState::Unknown => Finding::warning("node", "the node has joined and never connected", advice),
-        NodeState::Down | NodeState::Disconnected => {
-            let since = human::duration(now.as_nanos().saturating_sub(node.state_since.as_nanos())).to_lowercase();
-            Finding::error("node", format!("the node has been {} for {since} ({})", status.state, status.message), advice)
-        }
-    }
-}
-
-fn check_autoscaling(context: &Context, service: &Service) -> Option<Finding> {
-    let status = context.autoscaling.status(service).filter(|status| status.obstacle.is_some())?;
-    let name = &service.current.spec.name;
-    let message = format!("service {name} cannot follow its load: {}", status.message);
-    Some(Finding::warning("autoscale", message, format!("See `swarm service inspect --pretty {name}`")))
-}
-
-/// Returns one finding per service and reason.
-fn check_tasks(state: &State, now: Timestamp) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for service in state.services() {
-        let tasks = || state.tasks_of_service(service.id);
-        let failed = tasks().filter(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
-        let last_error = failed.max_by_key(|task| task.updated_at).map(|task| task.status.err.as_str());
-        let mut counts = BTreeMap::<String, usize>::new();
-        for reason in tasks().filter_map(|task| wait_reason(task, last_error, now)) {
-            *counts.entry(reason).or_default() += 1;
-        }
-        let name = &service.current.spec.name;
-        findings.extend(counts.into_iter().map(|(reason, count)| {
-            let message = format!("service {name} has {count} waiting {}: {reason}", if count == 1 { "task" } else { "tasks" });
-            Finding::warning("tasks", message, format!("See `swarm service ps --no-trunc {name}`, and change the service or the nodes"))
-        }));
-    }
-    if findings.is_empty() { vec![Finding::ok("tasks", "no task waits")] } else { findings }
-}
-
-/// `last_error` is the error of the service's newest failed task.
-fn wait_reason(task: &Task, last_error: Option<&str>, now: Timestamp) -> Option<String> {
-    let state = task.status.state;
-    if state >= TaskState::Running || task.desired_state > TaskState::Complete {
-        return None;
-    }
-    match last_error {
-        _ if !task.status.err.is_empty() => Some(task.status.err.clone()),
-        Some(error) if task.start_after.is_some_and(|start| start > now) => Some(format!("restart delay after a failure ({error})")),
-        _ => is_slow_start(task, now).then(|| format!("{state} for more than {} s", SLOW_START.as_secs())),
+    match node.api.status.state {
+        NodeState::Ready => Some(Finding::error("node", "the node sent no results", "Run `swarm doctor --local` on that host")),
+        NodeState::Unknown => Some(Finding::warning("session", "the node has joined and never connected", advice)),
+        NodeState::Disconnected => Some(Finding::error("node", "the node is disconnected", advice)),
+        NodeState::Down => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
-    use swarm_types::{NodeId, Severity, SpecId, TaskId};
+    use swarm_types::NodeId;
 
     #[test]
     fn an_unreachable_manager_is_an_error_and_two_managers_are_a_warning() {
@@ -160,7 +169,7 @@ mod tests {
                 leader: n == 1,
                 reachable: Some(*reachable),
             };
-            check_quorum(&(1..).zip(reachable).map(peer).collect::<Vec<_>>()).remove(0)
+            check_quorum(&State::default(), &(1..).zip(reachable).map(peer).collect::<Vec<_>>()).remove(0)
         };
         assert_eq!([1, 2, 3].map(|count| check(&vec![true; count]).severity), [Severity::Ok, Severity::Warning, Severity::Ok]);
         let expected =
@@ -188,20 +197,5 @@ mod tests {
         assert_eq!(merge(&["h2", "h1"], &labels), ["dockerd is in its own swarm mode on h1, h2"]);
         assert_eq!(merge(&[], &labels).len(), 1);
         assert!(merge(&[], &Labels::new()).is_empty());
-    }
-
-    #[test]
-    fn a_task_waits_if_it_is_slow_or_follows_a_failure() {
-        let start = Timestamp::from_nanos(1);
-        let later = start.after(2 * SLOW_START);
-        let mut task = swarm_fixtures::task(TaskId::from_random([1; 16]), SpecId::from_random([1; 16]), start);
-        task.status.state = TaskState::Preparing;
-        assert_eq!(wait_reason(&task, Some("exit 3"), start), None);
-        assert_eq!(wait_reason(&task, None, later).unwrap(), "preparing for more than 60 s");
-        (task.status.state, task.desired_state, task.start_after) = (TaskState::Ready, TaskState::Ready, Some(later.after(SLOW_START)));
-        assert_eq!(wait_reason(&task, None, later), None);
-        assert_eq!(wait_reason(&task, Some("exit 3"), later).unwrap(), "restart delay after a failure (exit 3)");
-        task.desired_state = TaskState::Shutdown;
-        assert_eq!(wait_reason(&task, Some("exit 3"), later), None);
     }
 }

@@ -1,36 +1,29 @@
 //! Lists the summaries by name, and gives each its inputs.
 
 use super::{Snapshot, events};
-use crate::api::{ApiError, Context, cluster::doctor, resolve::ResolveError, status::ApiResult, users};
+use crate::api::{ApiError, Context, resolve::ResolveError, status::ApiResult};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_summary::{Inputs, Kind, ManagerState, Parameters, lists, map, nodes, overview, problems, search, services, stacks, tasks};
-use swarm_types::Finding;
 
 /// `snapshot` was taken for the rights of `principal`.
 pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snapshot, name: &str, query: Query) -> ApiResult<Box<RawValue>> {
     let parameters = &Parameters::parse(query)?;
     let view = &View { state: snapshot.state.clone(), principal: principal.clone() };
-    let peers = snapshot.peers.iter();
+    let peers = snapshot.survey.peers.iter();
     let managers: Vec<_> = peers
         .map(|peer| ManagerState { node: peer.node_id, is_leader: peer.leader, is_reachable: peer.reachable != Some(false) })
         .collect();
     let usage = context.usage.current();
-    let inputs = &Inputs { view, now: snapshot.now, usage: &usage.latest, tally: &snapshot.tally, managers: &managers };
+    let inputs = &Inputs { view, now: snapshot.survey.now, usage: &usage.latest, tally: &snapshot.survey.tally, managers: &managers };
     match name {
         "overview" => encode(overview::build(inputs)),
-        "problems" => {
-            let of_cluster = check_cluster(snapshot);
-            let may_run_checks = principal.is_cluster_admin() && view.state.api_port().is_some();
-            let of_nodes = if may_run_checks { context.findings.current() } else { Arc::default() };
-            encode(problems::list(inputs, parameters, &snapshot.routes, &of_cluster.iter().chain(&*of_nodes).collect::<Vec<_>>())?)
-        }
+        "problems" => encode(problems::list(view, parameters, snapshot.survey.list_problems(context, view))?),
         "events" => encode(events::list(&context.events, view, parameters)),
         "map" => encode(map::build(inputs, parameters)?),
-        "search" => encode(search::find(view, parameters, &snapshot.routes, &usage.volumes)),
+        "search" => encode(search::find(view, parameters, &snapshot.survey.routes, &usage.volumes)),
         "stacks" => encode(stacks::list(inputs, parameters)?),
         "stack" => encode(stacks::detail(inputs, parameters)?),
         "services" => encode(services::list(inputs, parameters)?),
@@ -49,7 +42,7 @@ pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snaps
         "configs" => encode(lists::objects(view, parameters, Kind::Config)?),
         "volumes" => encode(usage.volumes.summarize(view, parameters)?),
         "usage" => encode(usage.history.summarize(view, parameters)?),
-        "routes" => encode(lists::routes(view, parameters, &snapshot.routes)?),
+        "routes" => encode(lists::routes(view, parameters, &snapshot.survey.routes)?),
         "users" => encode(lists::users(view, parameters)?),
         "audit" => encode(lists::audit(view, parameters)?),
         _ => Err(ResolveError::NotFound { kind: "summary", input: name.to_owned() }.into()),
@@ -58,11 +51,4 @@ pub(super) fn compute(context: &Context, principal: &Principal, snapshot: &Snaps
 
 pub(super) fn encode(value: impl Serialize) -> ApiResult<Box<RawValue>> {
     to_raw_value(&value).map_err(|error| ApiError::Encode(error.to_string()))
-}
-
-fn check_cluster(Snapshot { state, now, peers, .. }: &Snapshot) -> Vec<Finding> {
-    let mut findings = doctor::check_quorum(peers);
-    findings.extend(state.cluster().map(|cluster| doctor::check_root(&cluster.api.tls_info.trust_root, *now)));
-    findings.extend(users::check_credentials(state, *now));
-    findings
 }

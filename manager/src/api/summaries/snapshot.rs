@@ -1,14 +1,13 @@
 //! Shares the passes over the whole cluster between the clients that have equal rights.
 
-use crate::{routes::visible_routes, store::Peer};
+use crate::{api::ClusterSurvey, store::Peer};
 use std::{
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 use swarm_access::View;
 use swarm_state::State;
-use swarm_summary::Tally;
-use swarm_types::{Timestamp, access::Rights, routes::RouteList};
+use swarm_types::access::Rights;
 use tokio::time::Instant;
 
 /// Summaries also depend on the time and on the reports of nodes, so a snapshot expires even if the state is unchanged.
@@ -20,10 +19,7 @@ const AGE_PER_COST: u32 = 100;
 
 pub(in crate::api) struct Snapshot {
     pub(super) state: State,
-    pub(super) now: Timestamp,
-    pub(super) peers: Vec<Peer>,
-    pub(super) tally: Tally,
-    pub(super) routes: RouteList,
+    pub(super) survey: ClusterSurvey,
     rights: Rights,
     taken_at: Instant,
     /// Applies once the state has changed.
@@ -40,19 +36,16 @@ impl SnapshotCache {
         let lock = || self.0.lock().expect("the lock is not poisoned");
         let newest = lock().iter().rev().filter_map(Weak::upgrade).find(|snapshot| snapshot.rights == view.principal.rights);
         if let Some(snapshot) = newest {
-            let is_unchanged = snapshot.state.last_change() == view.state.last_change() && snapshot.peers == peers;
+            let is_unchanged = snapshot.state.last_change() == view.state.last_change() && snapshot.survey.peers == peers;
             let lifetime = if is_unchanged { AGE_MAX } else { snapshot.lifetime };
             if snapshot.state.last_change() >= change && snapshot.taken_at.elapsed() < lifetime {
                 return snapshot;
             }
         }
         let taken_at = Instant::now();
-        let now = crate::now();
-        let tally = Tally::new(&view, now);
-        let routes = visible_routes(&view, now);
+        let survey = ClusterSurvey::new(&view, peers);
         let lifetime = (taken_at.elapsed() * AGE_PER_COST).clamp(AGE_MIN, AGE_MAX);
-        let snapshot =
-            Arc::new(Snapshot { state: view.state, now, peers, tally, routes, rights: view.principal.rights, taken_at, lifetime });
+        let snapshot = Arc::new(Snapshot { state: view.state, survey, rights: view.principal.rights, taken_at, lifetime });
         lock().retain(|other| other.strong_count() > 0);
         lock().push(Arc::downgrade(&snapshot));
         snapshot

@@ -15,16 +15,13 @@ use crate::api::{
 use admission::{check_name, plan_credential, plan_rights};
 use credentials::port_addresses;
 use http::StatusCode;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_access::View;
-use swarm_state::{Change, Object, State, User};
+use swarm_state::{Change, Object, User};
 use swarm_types::{
-    Finding, Timestamp, UserId, Version,
+    UserId, Version,
     access::{self, CredentialRequest, IssuedCredential, Rights, UserCreate},
 };
-
-/// The doctor warns this long before an expiry, and at most for the last third of the validity.
-const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
 
 pub(crate) fn list(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
@@ -102,18 +99,4 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
         Ok(WritePlan::new(vec![Change::delete(&user)], empty(StatusCode::NO_CONTENT)))
     };
     commit(context, request, plan_write).await
-}
-
-/// Reports each user whose last credential has expired or expires soon.
-pub(in crate::api) fn check_credentials(state: &State, now: Timestamp) -> Vec<Finding> {
-    let check = |user: &Arc<User>| {
-        let name = &user.api.name;
-        let last = user.api.credentials.iter().max_by_key(|credential| credential.expires_at)?;
-        (last.expires_at.since(now) <= EXPIRY_NOTICE.min(last.expires_at.since(last.created_at) / 3)).then(|| {
-            let verb = if last.expires_at <= now { "expired" } else { "expires" };
-            let advice = format!("Issue a new one with `swarm user rotate --keep {name}`, or run `swarm user rm {name}`");
-            Finding::warning("users", format!("the credential of user {name} {verb} at {}", last.expires_at), advice)
-        })
-    };
-    state.access().users().filter_map(check).collect()
 }

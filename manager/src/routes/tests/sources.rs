@@ -100,13 +100,18 @@ fn problems_are_reported_only_while_the_proxy_is_on_and_never_with_a_key() {
     world.configure(|proxy| proxy.constraints = vec!["node.hostname==h9".into()]);
     world.run(DAY, &ISSUED);
     assert_eq!(world.attempts, []);
-    let text = format!("{:?} {:?} {:?}", check_routes(&world.state, world.now), list_routes(&world.state, world.now), world.state);
+    let text = format!(
+        "{:?} {:?} {:?}",
+        check_proxy(&world.state, &list_routes(&world.state, world.now)),
+        list_routes(&world.state, world.now),
+        world.state
+    );
     for message in ["constraints [node.hostname==h9]", "service typo: ", "service shop has no healthy task", "waits for a certificate"] {
         assert!(text.contains(message), "{message} in {text}");
     }
     assert!(!text.contains("PRIVATE KEY"));
     world.configure(|proxy| proxy.enabled = false);
-    assert!(check_routes(&world.state, world.now).is_empty() && served_names(&world).is_empty());
+    assert!(check_proxy(&world.state, &list_routes(&world.state, world.now)).is_empty() && served_names(&world).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,7 +120,7 @@ async fn the_loop_writes_nothing_while_the_proxy_is_off_or_idle() {
         let mut world = World::with_routes("wiki.internal");
         world.configure(|proxy| proxy.enabled = is_enabled);
         let (store, _log, _leadership_tx) = crate::store::testing::LocalLog::store(world.state.clone());
-        let running = tokio::spawn(drive(store.clone(), |_| Certificates::new(Arc::new(|_| Box::pin(async {})))));
+        let running = tokio::spawn(drive(store.clone(), Default::default(), |_| Certificates::new(Arc::new(|_| Box::pin(async {})))));
         assert!(tokio::time::timeout(HOUR, running).await.is_err());
         assert_eq!(store.state().applied() - world.state.applied(), u64::from(is_enabled));
     }

@@ -4,7 +4,6 @@ use super::dependencies::missing_dependencies;
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
-    canary::ROLLED_BACK,
     orchestrator::{
         causes::outdated::{is_paused, remaining_work},
         eligibility::is_excluded,
@@ -13,6 +12,7 @@ use crate::{
     },
     predicates::{is_created_by_update, is_desired},
     slots::SlotKey,
+    status_text::is_canary_rollback,
 };
 use swarm_state::{Rollout, Service, Task};
 use swarm_types::{FailureAction, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus, Version};
@@ -132,7 +132,7 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
             (UpdateState::Completed, "update completed")
         };
         // The rollback of a canary completes at once, so no client has seen its reason yet.
-        let reason = service.update.as_ref().map(|update| update.message.as_str()).filter(|message| message.starts_with(ROLLED_BACK));
+        let reason = service.update.as_ref().filter(|update| is_canary_rollback(update)).map(|update| update.message.as_str());
         set_status(service, state, reason.unwrap_or(message).to_owned(), now);
     });
 }

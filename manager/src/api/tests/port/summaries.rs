@@ -215,3 +215,37 @@ async fn a_follower_knows_which_managers_the_leader_reaches() {
     let (_, problems) = follower.get("/swarm/summaries/problems").await;
     assert_eq!(field(&problems["Rows"], "/Cause"), ["2 of 3 managers are reachable, and the quorum is 2. The leader does not reach m3."]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_doctor_and_the_overview_list_the_same_problems() {
+    let world = World::new();
+    let mut down = node(2, "w1", Role::Worker);
+    down.api.status.state = NodeState::Down;
+    world.put(Object::Node(Arc::new(down))).await;
+    world.log.set_peers(vec![peer(1, true, true), peer(2, false, false), peer(3, false, true)]);
+    for name in ["exhausted", "paused"] {
+        assert_eq!(world.post("/services/create", &spec(name)).await.0, StatusCode::CREATED);
+    }
+    let state = world.store.state();
+    let id = world.task(7, state.service_named("exhausted").unwrap().id, 1, Some(1)).await;
+    let mut task = (**world.store.state().task(id).unwrap()).clone();
+    task.status.state = TaskState::Failed;
+    task.desired_state = TaskState::Shutdown;
+    let changes = vec![Change::update(Object::Task(Arc::new(task)))];
+    world.store.propose(Batch { by: Actor::Agent, guards: vec![], changes }).await.unwrap();
+    let mut paused = (**state.service_named("paused").unwrap()).clone();
+    paused.update.get_or_insert_default().state = swarm_types::UpdateState::Paused;
+    world.put(Object::Service(Arc::new(paused))).await;
+    world.context.controller_failures.send_replace([("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into());
+    tokio::time::advance(Duration::from_secs(31)).await;
+    tokio::time::resume();
+
+    // The agent of the manager is not connected, which only the doctor notices.
+    let list = |rows: &Value| {
+        let rows = rows.as_array().unwrap().iter().filter(|row| row["Severity"] != "ok" && row["Hostname"] != "m1");
+        Vec::from_iter(rows.map(|row| ["Check", "Severity", "Key", "Since"].map(|field| row[field].as_str().unwrap().to_owned())))
+    };
+    let of_doctor = list(&world.get("/swarm/doctor").await.1);
+    assert_eq!(Vec::from_iter(of_doctor.iter().map(|row| &row[0])), ["quorum", "controller", "node", "tasks", "tasks"]);
+    assert_eq!(list(&world.get("/swarm/summaries/problems").await.1["Rows"]), of_doctor);
+}

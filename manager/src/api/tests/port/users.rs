@@ -1,7 +1,7 @@
 //! Tests the endpoints of users.
 
 use super::*;
-use crate::api::users::check_credentials;
+use crate::api::ClusterSurvey;
 
 #[tokio::test]
 async fn invalid_users_get_one_clear_error() {
@@ -42,7 +42,11 @@ async fn a_deployer_restricts_its_stack_with_warnings_and_its_token_is_not_store
     let state = world.store.state();
     assert!(state.access().policy("shop").unwrap().restricted);
     assert!(!format!("{:?}", state.access()).contains(issued.token.rsplit('-').next().unwrap()));
-    let findings_after = |days: u64| check_credentials(&state, crate::now().after(Duration::from_secs(days * 86_400))).len();
+    let findings_after = |days: u64| {
+        let view = swarm_access::View { state: state.clone(), principal: swarm_access::Principal::local() };
+        let survey = ClusterSurvey { now: crate::now().after(Duration::from_secs(days * 86_400)), ..ClusterSurvey::new(&view, Vec::new()) };
+        survey.list_problems(&world.context, &view).iter().filter(|problem| problem.check == "users").count()
+    };
     assert_eq!([75, 77, 91].map(findings_after), [0, 2, 2]);
 }
 

@@ -49,7 +49,7 @@ fn autoscaled() -> Value {
 async fn apply_load(world: &World, requests: u32) -> String {
     let new = |_: &_| AutoscaleController::new(world.context.autoscaling.clone(), Arc::new(FakeProxies(requests)));
     // The statuses last as long as the controller.
-    let mut autoscaler = std::pin::pin!(drive(world.store.clone(), new));
+    let mut autoscaler = std::pin::pin!(drive(world.store.clone(), Default::default(), new));
     tokio::time::timeout(Duration::from_millis(3500), &mut autoscaler).await.unwrap_err();
     let status = allowed(world.get("/swarm/services/shop_web/autoscale").await);
     format!("{} {}", status["Replicas"], status["Obstacle"].as_str().unwrap_or("free"))

@@ -196,7 +196,7 @@ async fn a_removal_is_one_write_and_ends_the_deployment() {
 async fn the_leader_finishes_a_deployment_and_deletes_a_stack_without_services() {
     let (world, deployer) = shop().await;
     let context = world.context.clone();
-    tokio::spawn(drive(world.store.clone(), move |_| Deployer::new(context.clone())));
+    tokio::spawn(drive(world.store.clone(), Default::default(), move |_| Deployer::new(context.clone())));
     let reaches = async |outcome| {
         let mut states = world.store.watch_state();
         let reached = states.wait_for(|state| state.stacks().named("shop").map(|stack| stack.deployment.outcome) == outcome);

@@ -1,18 +1,15 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
-use super::Problem;
+use super::Observations;
 use crate::{
-    Inputs, NaturalOrder, Reference,
-    health::{Fault, FaultKind, Health},
-    page::node_name,
-    reasons::{Reason, to_sentence},
-    tally::ServiceTally,
-    tasks::has_container,
+    Health, Problem, Reason, ServiceTally, has_container, node_name,
+    reasons::to_redacted_sentence,
+    slots::{Fault, FaultKind},
 };
 use std::time::Duration;
 use swarm_planner::{ended_by_itself, is_unschedulable};
-use swarm_state::{Service, Task};
-use swarm_types::{Severity, TaskState, UpdateState};
+use swarm_state::Service;
+use swarm_types::{Severity, Timestamp, UpdateState};
 
 /// An automatic rollback stays a problem for this long, so that the author of the update notices it.
 const ROLLBACK_NOTICE: Duration = Duration::from_secs(15 * 60);
@@ -21,34 +18,25 @@ const RECENT_UPDATE: Duration = Duration::from_secs(3600);
 /// The planner needs less time to create the tasks of a new spec.
 const PLAN_GRACE: Duration = Duration::from_secs(5);
 
-pub(super) fn list(inputs: &Inputs<'_>, is_match: impl Fn(&Service) -> bool) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for service in inputs.view.services() {
-        let tally = &inputs.tally.services[&service.id];
-        let mode = &service.current.spec.mode;
-        let lacks_node = (mode.global.is_some() || mode.global_job.is_some())
-            && service.schedule.is_none()
-            && tally.desired == 0
-            && inputs.now.since(service.updated_at) > PLAN_GRACE;
-        if (tally.health >= Health::Complete && !lacks_node) || !is_match(service) {
-            continue;
-        }
-        let of_tasks = tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault));
-        let problem = match (of_tasks, describe_update(inputs, service)) {
-            (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
-                Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks }
-            }
-            (Some(problem), None) | (_, Some(problem)) => problem,
-            (None, None) if lacks_node => describe_missing_node(service),
-            (None, None) => continue,
-        };
-        problems.push((NaturalOrder(&service.current.spec.name), Problem { object: Some(Reference::service(service)), ..problem }));
+pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let tally = &inputs.tally.services[&service.id];
+    let mode = &service.current.spec.mode;
+    let lacks_node = (mode.global.is_some() || mode.global_job.is_some())
+        && service.schedule.is_none()
+        && tally.desired == 0
+        && inputs.now.since(service.updated_at) > PLAN_GRACE;
+    if tally.health >= Health::Complete && !lacks_node {
+        return None;
     }
-    problems.sort_by_key(|(name, _)| *name);
-    problems.into_iter().map(|(_, problem)| problem).collect()
+    match (tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault)), describe_update(inputs, service)) {
+        (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
+            Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
+        }
+        (tasks, update) => update.or(tasks).or_else(|| lacks_node.then(|| describe_missing_node(service, inputs.now))),
+    }
 }
 
-fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, Fault { kind, task }: &Fault) -> Problem {
+fn describe_fault(inputs: &Observations<'_>, service: &Service, tally: &ServiceTally, Fault { kind, task }: &Fault) -> Problem {
     let name = &service.current.spec.name;
     let ServiceTally { steady, desired, completed, .. } = *tally;
     let lacks_tasks = steady + completed < desired;
@@ -63,7 +51,7 @@ fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, 
         FaultKind::Restarting if !ended_by_itself(task) => {
             Reason { text: "A task failed, and the history no longer has it.".into(), advice: "Run `swarm update --task-history-limit 5`." }
         }
-        _ => explain_end(inputs, task),
+        _ => Reason::of_fault(&inputs.view.state, task, inputs.now),
     };
     let mut advice = reason.advice.to_owned();
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
@@ -75,39 +63,24 @@ fn describe_fault(inputs: &Inputs<'_>, service: &Service, tally: &ServiceTally, 
         (_, Some(node)) if is_unschedulable(task) => format!("A task ran on {}, which is down.", node_name(node)),
         _ => String::new(),
     };
+    let began_at = if *kind == FaultKind::Blocked { task.created_at } else { task.updated_at };
+    let since = task.failures.first().map_or(began_at, |failure| failure.at);
     Problem {
         severity: if lacks_tasks && *kind != FaultKind::Slow { Severity::Error } else { Severity::Warning },
-        title,
-        cause: format!("{} {context}", reason.text).trim().to_owned(),
-        advice,
         task_id: has_container(task).then_some(task.id),
         suggests_rollback: task.spec == service.current.template && tally.lost_node.is_none() && has_recent_update(inputs, service),
-        object: None,
+        ..Problem::of_service(service, since, title, format!("{} {context}", reason.to_sentence(inputs.view)).trim(), &advice)
     }
 }
 
 /// A global service has no waiting task that could explain this.
-fn describe_missing_node(service: &Service) -> Problem {
-    Problem {
-        severity: Severity::Warning,
-        title: format!("{} runs on no node", service.current.spec.name),
-        cause: "No ready and active node is suitable for this global service.".to_owned(),
-        advice: "Change the constraints of the service, or provide a node that satisfies them.".to_owned(),
-        ..Problem::default()
-    }
+fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
+    let title = format!("{} runs on no node", service.current.spec.name);
+    let advice = "Change the constraints of the service, or provide a node that satisfies them.";
+    Problem::of_service(service, now, title, "No ready and active node is suitable for this global service.", advice)
 }
 
-fn explain_end(inputs: &Inputs<'_>, task: &Task) -> Reason {
-    if task.status.state != TaskState::Complete {
-        return Reason::of(inputs.view, task, inputs.now);
-    }
-    Reason {
-        text: "The container exited with code 0, but a service must keep running.".into(),
-        advice: "Run the program in the foreground, or make the service a job.",
-    }
-}
-
-fn has_recent_update(inputs: &Inputs<'_>, service: &Service) -> bool {
+fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
     let is_recent = service.update.as_ref().is_some_and(|update| {
         matches!(update.state, UpdateState::Updating | UpdateState::Paused | UpdateState::Completed)
             && update.completed_at.is_none_or(|at| inputs.now.since(at) < RECENT_UPDATE)
@@ -115,7 +88,7 @@ fn has_recent_update(inputs: &Inputs<'_>, service: &Service) -> bool {
     is_recent && service.previous.as_ref().is_some_and(|previous| previous.template != service.current.template)
 }
 
-fn describe_update(inputs: &Inputs<'_>, service: &Service) -> Option<Problem> {
+fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let name = &service.current.spec.name;
     let update = service.update.as_ref()?;
     // Only an automatic rollback drops the previous spec.
@@ -133,21 +106,15 @@ fn describe_update(inputs: &Inputs<'_>, service: &Service) -> Option<Problem> {
     let is_paused = severity == Severity::Error;
     let failed = tasks.filter(|task| (task.spec == service.current.template) == is_paused).max_by_key(|task| (task.created_at, task.id));
     let cause = match failed {
-        Some(task) => explain_end(inputs, task).text,
+        Some(task) => Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view),
         None if update.state == UpdateState::RollbackCompleted => "A new task failed, or did not start in time.".to_owned(),
-        None => {
-            let mut message = update.message.clone();
-            inputs.view.redact_error(&mut message);
-            to_sentence(&message)
-        }
+        None => to_redacted_sentence(inputs.view, &update.message),
     };
+    let since = update.started_at.unwrap_or(service.updated_at);
     Some(Problem {
         severity,
-        title,
-        cause,
-        advice: "Remove the cause, and update the service again.".to_owned(),
         task_id: failed.filter(|task| has_container(task)).map(|task| task.id),
         suggests_rollback: has_recent_update(inputs, service),
-        object: None,
+        ..Problem::of_service(service, since, title, &cause, "Remove the cause, and update the service again.")
     })
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date};
 use swarm_state::{IdMap, State, Task};
-use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskState, Timestamp};
+use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp};
 
 /// A task in a crash loop counts as running only after this time, so that its problem does not flicker.
 pub(crate) const PROBATION_MIN: Duration = Duration::from_secs(15);
@@ -22,7 +22,7 @@ const SUCCESSION: Duration = Duration::from_secs(1);
 /// From the worst to the best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Health {
+pub enum Health {
     Down,
     Degraded,
     Updating,
@@ -39,7 +39,7 @@ pub(crate) enum Health {
 /// From the worst to the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Phase {
+pub enum Phase {
     Failed,
     Lost,
     Waiting,
@@ -51,7 +51,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    pub(crate) fn of(task: &Task, state: &State) -> Self {
+    pub fn of(task: &Task, state: &State) -> Self {
         let is_node_down = || task.node_id.and_then(|id| state.node(id)).is_none_or(|node| node.api.status.state == NodeState::Down);
         match task.status.state {
             TaskState::Failed | TaskState::Rejected => Self::Failed,
@@ -69,9 +69,9 @@ impl Phase {
 }
 
 /// The number of a slot, or the node of a global service's task.
-pub(crate) type SlotKey = (u64, Option<NodeId>);
+pub type SlotKey = (u64, Option<NodeId>);
 
-pub(crate) fn slot_key(task: &Task) -> SlotKey {
+pub fn slot_key(task: &Task) -> SlotKey {
     (task.slot, task.node_id.filter(|_| task.slot == 0))
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn slot_holders<'a>(tasks: &[&'a Arc<Task>]) -> Vec<&'a Arc<Task>> {
 }
 
 /// The task with the highest rank represents its slot. A desired task goes before a newer one that an update has abandoned.
-pub(crate) fn slot_rank(task: &Task) -> impl Ord + use<> {
+pub fn slot_rank(task: &Task) -> impl Ord + use<> {
     (is_desired(task), task.created_at, task.id)
 }
 
@@ -173,14 +173,14 @@ pub(crate) fn last_ended<'a>(tasks: &[&'a Arc<Task>]) -> IdMap<SlotKey, &'a Arc<
 
 /// Caches [`is_up_to_date`], which copies two templates for each task of an earlier one.
 #[derive(Default)]
-pub(crate) struct SpecComparisons {
+pub struct SpecComparisons {
     /// The node matters only if the placement has changed.
     depends_on_node: IdMap<SpecId, bool>,
     results: IdMap<(SpecId, Option<NodeId>), bool>,
 }
 
 impl SpecComparisons {
-    pub(crate) fn is_up_to_date(&mut self, state: &State, task: &Task) -> bool {
+    pub fn is_up_to_date(&mut self, state: &State, task: &Task) -> bool {
         if task.canary {
             return true; // The planner stops an outdated one at once.
         }
@@ -193,4 +193,17 @@ impl SpecComparisons {
         });
         *self.results.entry((task.spec, task.node_id.filter(|_| depends_on_node))).or_insert_with(|| is_up_to_date(state, task))
     }
+}
+
+pub fn container_id(task: &Task) -> &str {
+    task.status.container_status.as_ref().map_or("", |container| &container.container_id)
+}
+
+pub fn has_container(task: &Task) -> bool {
+    task.status.state >= TaskState::Starting && task.status.state != TaskState::Rejected && !container_id(task).is_empty()
+}
+
+/// Returns the image without its digest.
+pub fn image_name(template: &TaskSpec) -> &str {
+    template.container_spec.as_ref().and_then(|container| container.image.split('@').next()).unwrap_or_default()
 }

@@ -1,15 +1,15 @@
 //! Counts the tasks of a view by service and by node. This is the only pass over all tasks that most summaries need, so they share it.
 
 use crate::{
-    Usage,
-    health::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders, slot_key},
+    slots::{Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders, slot_key},
+    usage::{Usage, reservations},
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
 use swarm_planner::{is_desired, is_on_node, job_size, replicas};
 use swarm_state::{IdMap, Service, State, Task};
 use swarm_types::{
-    NodeId, ServiceId, TaskId, TaskSpec, Timestamp, UpdateState,
+    NodeId, ServiceId, TaskId, Timestamp, UpdateState,
     schedule::{Run, is_scheduled},
     sidecar::is_sidecar,
 };
@@ -17,36 +17,36 @@ use swarm_types::{
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Has every visible service.
-    pub(crate) services: IdMap<ServiceId, ServiceTally>,
+    pub services: IdMap<ServiceId, ServiceTally>,
     nodes: IdMap<NodeId, NodeTally>,
-    pub(crate) unplaced: Vec<Arc<Task>>,
+    pub unplaced: Vec<Arc<Task>>,
     /// The failed tasks whose slots do not run again yet.
-    pub(crate) open_failures: BTreeSet<TaskId>,
+    pub open_failures: BTreeSet<TaskId>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ServiceTally {
-    pub(crate) health: Health,
-    pub(crate) desired: u64,
-    pub(crate) running: u64,
+pub struct ServiceTally {
+    pub health: Health,
+    pub desired: u64,
+    pub running: u64,
     /// The running tasks, except those that have just restarted in a crash loop.
-    pub(crate) steady: u64,
+    pub steady: u64,
     /// The running tasks with the current spec.
-    pub(crate) updated: u64,
+    pub updated: u64,
     /// The tasks that exited with code 0 and need no restart.
-    pub(crate) completed: u64,
+    pub completed: u64,
     pub(crate) fault: Option<Fault>,
     /// A node that went down with a task of this service.
     pub(crate) lost_node: Option<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct NodeTally {
-    pub(crate) running: u64,
-    pub(crate) reserved: Usage,
-    pub(crate) has_failure: bool,
+pub struct NodeTally {
+    pub running: u64,
+    pub reserved: Usage,
+    pub has_failure: bool,
     /// A task does not run, or awaits its turn in an update.
-    pub(crate) is_changing: bool,
+    pub is_changing: bool,
 }
 
 impl Tally {
@@ -64,7 +64,7 @@ impl Tally {
         tally
     }
 
-    pub(crate) fn node(&self, id: NodeId) -> NodeTally {
+    pub fn node(&self, id: NodeId) -> NodeTally {
         self.nodes.get(&id).copied().unwrap_or_default()
     }
 
@@ -118,12 +118,12 @@ impl Tally {
 
 impl ServiceTally {
     /// Returns the number that lists compare with `desired`.
-    pub(crate) fn progress(&self, service: &Service) -> u64 {
+    pub fn progress(&self, service: &Service) -> u64 {
         if service.job.is_some() { self.completed } else { self.running }
     }
 
     /// Returns the number of tasks that should run now, for sums over services.
-    pub(crate) fn expected(&self, service: &Service) -> u64 {
+    pub fn expected(&self, service: &Service) -> u64 {
         if service.job.is_some() { self.running } else { self.desired.saturating_sub(self.completed) }
     }
 
@@ -146,7 +146,7 @@ impl ServiceTally {
     }
 }
 
-pub(crate) fn is_updating(service: &Service) -> bool {
+pub fn is_updating(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
@@ -180,18 +180,4 @@ fn count_desired(state: &State, service: &Service, holders: &[&Arc<Task>]) -> u6
         (None, None) if is_sidecar(&spec.labels) => 0,
         (None, None) => replicas(owner),
     }
-}
-
-pub(crate) fn reservations(template: &TaskSpec) -> Usage {
-    let reserved = template.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
-    reserved.map(|reserved| to_usage(reserved.nano_cpus, reserved.memory_bytes)).unwrap_or_default()
-}
-
-pub(crate) fn limits(template: &TaskSpec) -> Usage {
-    let limits = template.resources.as_ref().and_then(|resources| resources.limits.as_ref());
-    limits.map(|limits| to_usage(limits.nano_cpus, limits.memory_bytes)).unwrap_or_default()
-}
-
-pub(crate) fn to_usage(nano_cpus: i64, memory_bytes: i64) -> Usage {
-    Usage { nano_cpus: nano_cpus.max(0).unsigned_abs(), memory_bytes: memory_bytes.max(0).unsigned_abs() }
 }

@@ -1,0 +1,27 @@
+//! Answers what is wrong, for the doctor, the web UI, the metrics and the verdict of a deployment.
+//!
+//! Invariants:
+//! - `rules/` is the only source of problems, so all clients agree.
+//! - A problem names only what its [`swarm_access::View`] shows.
+//! - A normal start, update or drain is no problem.
+//! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does not flicker.
+//!
+//! The crate has no clock, randomness or I/O.
+
+mod reference;
+mod usage;
+
+mod reasons;
+mod slots;
+mod tally;
+
+mod problem;
+mod rules;
+
+pub use problem::{Problem, StartTimes};
+pub use reasons::Reason;
+pub use reference::{Kind, NaturalOrder, Reference, node_name};
+pub use rules::{Observations, find_problems, nodes::merge_nodes};
+pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_key, slot_rank};
+pub use tally::{NodeTally, ServiceTally, Tally, is_updating};
+pub use usage::{Usage, limits, reservations, to_usage};

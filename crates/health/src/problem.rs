@@ -1,0 +1,84 @@
+//! Defines an entry of the list of problems.
+
+use crate::{reasons::to_sentence, reference::Reference};
+use serde::Serialize;
+use std::{collections::BTreeMap, time::Duration};
+use swarm_state::Service;
+use swarm_types::{Finding, NodeId, ServiceId, Severity, TaskId, Timestamp};
+
+/// Longer than the usual interval of a scrape. A problem that returns within this time has lasted.
+const RECURRENCE: Duration = Duration::from_secs(90);
+
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Problem {
+    /// Stays the same while the texts and the severity change: the check, and the id of the object.
+    pub key: String,
+    /// The name of the check in `swarm doctor`.
+    pub check: String,
+    pub severity: Severity,
+    /// The start, as far as the state records it. Otherwise the time at which this manager first listed the problem.
+    pub since: Timestamp,
+    /// For example "shop_web runs 1 of 3 tasks".
+    pub title: String,
+    pub cause: String,
+    /// May be empty. Backticks enclose a command.
+    pub advice: String,
+    /// `None` for the whole cluster.
+    pub object: Option<Reference>,
+    /// The task whose log explains the problem.
+    #[serde(rename = "TaskID")]
+    pub task_id: Option<TaskId>,
+    /// Whether a rollback of the service is a likely fix.
+    pub suggests_rollback: bool,
+    #[serde(skip)]
+    pub service: Option<ServiceId>,
+    #[serde(skip)]
+    pub node: Option<NodeId>,
+    /// The doctor's text, if the title adds nothing to it.
+    #[serde(skip)]
+    pub(crate) message: Option<String>,
+}
+
+impl Problem {
+    pub(crate) fn warning(object: Reference, since: Timestamp, title: String, cause: &str, advice: &str) -> Self {
+        let [cause, advice] = [cause, advice].map(to_sentence);
+        Self { severity: Severity::Warning, since, title, cause, advice, object: Some(object), ..Self::default() }
+    }
+
+    pub(crate) fn of_service(service: &Service, since: Timestamp, title: String, cause: &str, advice: &str) -> Self {
+        Self { service: Some(service.id), ..Self::warning(Reference::service(service), since, title, cause, advice) }
+    }
+
+    pub(crate) fn of_finding(finding: &Finding, object: Option<Reference>, since: Timestamp, title: String) -> Self {
+        let Finding { severity, check, message, node_id: node, .. } = finding.clone();
+        let [cause, advice] = [&message, &finding.advice].map(|text| to_sentence(text));
+        Self { check, severity, since, title, cause, advice, object, node, message: Some(message), ..Self::default() }
+    }
+
+    /// Returns the line of `swarm doctor`, without a host name.
+    #[must_use]
+    pub fn into_finding(self) -> Finding {
+        let title = self.title.strip_prefix("The ").map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));
+        let message = self.message.unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
+        let finding = Finding::warning(&self.check, message, self.advice.trim_end_matches('.'));
+        Finding { severity: self.severity, node_id: self.node, key: self.key, since: Some(self.since), ..finding }
+    }
+}
+
+/// Keeps the start of a problem steady. The state forgets old failures, and a node's finding has no time.
+#[derive(Debug, Default)]
+pub struct StartTimes {
+    /// The start and the last listing, by key.
+    known: BTreeMap<String, (Timestamp, Timestamp)>,
+}
+
+impl StartTimes {
+    pub fn backdate(&mut self, problems: &mut [Problem], now: Timestamp) {
+        self.known.retain(|_, (_, listed_at)| now.since(*listed_at) < RECURRENCE);
+        for problem in problems {
+            problem.since = self.known.get(&problem.key).map_or(problem.since, |(since, _)| problem.since.min(*since));
+            self.known.insert(problem.key.clone(), (problem.since, now));
+        }
+    }
+}

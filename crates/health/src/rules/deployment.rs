@@ -1,0 +1,18 @@
+//! Lists the deployments that need the operator.
+
+use super::Observations;
+use crate::{Kind, Problem, Reference, reasons::to_redacted_sentence};
+use swarm_state::Stack;
+use swarm_types::deploy::Outcome;
+
+pub(super) fn check_deployments(Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
+    let describe = |Stack { name, deployment, .. }: &Stack| {
+        let title = format!("The last deployment of {name} failed");
+        let cause = to_redacted_sentence(view, &deployment.message);
+        let advice = format!("Deploy a corrected file with `swarm stack deploy`, or run `swarm stack rollback {name}`.");
+        let problem = Problem::warning(Reference::new(Kind::Stack, name, name), deployment.progressed_at, title, &cause, &advice);
+        Problem { task_id: deployment.failed_steps.iter().chain(&deployment.steps).find_map(|step| step.failed_task), ..problem }
+    };
+    let stacks = view.state.stacks().iter().filter(|stack| view.principal.rights.covers(Some(&stack.name)));
+    stacks.filter(|stack| stack.deployment.outcome == Outcome::Failed).map(|stack| describe(stack)).collect()
+}

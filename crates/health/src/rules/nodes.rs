@@ -1,0 +1,120 @@
+//! Explains what is wrong with the nodes and the managers, for a client that sees the whole cluster.
+
+use super::Observations;
+use crate::{Kind, NaturalOrder, Problem, Reference, node_name};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use swarm_state::Node;
+use swarm_template::human;
+use swarm_types::{Availability, Finding, NodeState, Severity, Timestamp};
+
+/// An agent needs less time for a join, a restart or a change of its manager.
+const CONNECT_GRACE: Duration = Duration::from_secs(30);
+/// A problem of many nodes names this many.
+const NAMES_MAX: usize = 5;
+const NO_HEARTBEAT: &str =
+    "No heartbeat arrives: the host is off or cut off, its agent has stopped or left, or its dockerd does not respond.";
+
+pub(super) fn check_nodes(&Observations { view, findings, routes, now, .. }: &Observations<'_>) -> Vec<Problem> {
+    if !view.principal.rights.cluster {
+        return Vec::new();
+    }
+    // The doctor needs the right `cluster`. Only the quorum follows from the list of nodes.
+    let visible = findings.iter().filter(|finding| view.principal.is_cluster_admin() || finding.check == "quorum");
+    let reporting: BTreeSet<_> = visible.clone().filter_map(|finding| finding.node_id).collect();
+    let others = view.state.nodes().filter(|node| node.api.status.state == NodeState::Down || !reporting.contains(&node.id()));
+    let mut problems: Vec<_> = others.filter_map(|node| check_status(node, now)).collect();
+    for finding in visible.filter(|finding| finding.severity != Severity::Ok) {
+        match finding.node_id {
+            Some(id) => problems.extend(view.state.node(id).map(|node| describe_node(finding, node, now))),
+            None => problems.push(Problem::of_finding(finding, None, now, cluster_title(&finding.check).to_owned())),
+        }
+    }
+    // A proxy also reports the wrong port of a route, which is no fault of its node.
+    let of_routes = routes.routes.iter().flat_map(|route| &route.problems);
+    let repeated: BTreeSet<_> = of_routes.flat_map(|it| [it.message.clone(), format!("proxy: {}", it.message)]).collect();
+    problems.retain(|problem| problem.message.as_ref().is_none_or(|message| !repeated.contains(message)));
+    problems.sort_by(|a, b| rank(a).cmp(&rank(b)));
+    problems
+}
+
+fn rank(problem: &Problem) -> impl Ord {
+    problem.object.as_ref().map(|node| (problem.check != "node", &problem.check, NaturalOrder(&node.name)))
+}
+
+fn check_status(node: &Node, now: Timestamp) -> Option<Problem> {
+    let status = &node.api.status;
+    let advice = || format!("Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone", node.id());
+    let finding = match status.state {
+        NodeState::Down => {
+            let time = human::duration(now.as_nanos().saturating_sub(node.state_since.as_nanos())).to_lowercase();
+            let finding = if node.api.spec.availability == Availability::Drain { Finding::warning } else { Finding::error };
+            let finding = finding("node", format!("the node has been down for {time} ({})", status.message), advice());
+            return Some(Problem { cause: NO_HEARTBEAT.to_owned(), ..describe_node(&finding, node, node.state_since) });
+        }
+        NodeState::Unknown | NodeState::Disconnected => {
+            let finding = Finding::warning("session", "the agent has no session with a manager", advice());
+            return (now.since(node.state_since) > CONNECT_GRACE).then(|| describe_node(&finding, node, node.state_since));
+        }
+        NodeState::Ready if node.api.description.engine.unresponsive => {
+            Finding::error("engine", "the engine does not respond, so the node gets no new tasks", "Restart dockerd on the host")
+        }
+        NodeState::Ready if status.message.is_empty() => return None,
+        NodeState::Ready => Finding::warning("status", &status.message, "Run `swarm doctor` on the host"),
+    };
+    Some(describe_node(&finding, node, now))
+}
+
+fn describe_node(finding: &Finding, node: &Node, since: Timestamp) -> Problem {
+    let title = node_title(&finding.check, node_name(node), "is");
+    Problem { node: Some(node.id()), ..Problem::of_finding(finding, Some(Reference::node(node)), since, title) }
+}
+
+fn node_title(check: &str, subject: &str, verb: &str) -> String {
+    match check {
+        "node" => format!("{subject} {verb} down"),
+        "session" => format!("{subject} {verb} not connected"),
+        "disk" => format!("{subject} {verb} short of disk space"),
+        "clock" => format!("The clock is wrong on {subject}"),
+        "engine" | "certificate" | "proxy" | "firewall" | "manager" => format!("The {check} needs attention on {subject}"),
+        "manager-path" => format!("{subject} cannot reach a manager"),
+        "vxlan-path" | "wireguard-path" => format!("{subject} cannot reach other nodes"),
+        "avoided-nodes" => format!("{subject} {verb} routing around other nodes"),
+        "published-port" => format!("{subject} cannot reach a published port"),
+        "networks" | "address" | "mtu" | "nft" | "vxlan" | "conntrack" => format!("The network needs attention on {subject}"),
+        _ => format!("{subject} {verb} reporting a problem"),
+    }
+}
+
+fn cluster_title(check: &str) -> &'static str {
+    match check {
+        "quorum" => "The quorum is at risk",
+        "certificate" => "The root certificate needs a rotation",
+        _ => "The cluster needs attention",
+    }
+}
+
+/// Turns the equal problems of several nodes into one, which has the key and the advice of the first node.
+#[must_use]
+pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
+    let mut positions = BTreeMap::new();
+    let mut groups = Vec::<(Problem, Vec<String>)>::new();
+    for problem in problems {
+        let name =
+            problem.object.as_ref().filter(|object| object.kind == Kind::Node && problem.message.is_some()).map(|it| it.name.clone());
+        let key = (problem.check.clone(), problem.cause.clone(), problem.severity);
+        let position = if name.is_some() { *positions.entry(key).or_insert(groups.len()) } else { groups.len() };
+        match groups.get_mut(position) {
+            Some((_, names)) => names.extend(name),
+            None => groups.push((problem, Vec::from_iter(name))),
+        }
+    }
+    for (problem, names) in groups.iter_mut().filter(|(_, names)| names.len() > 1) {
+        let rest = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
+        problem.title = node_title(&problem.check, &format!("{} nodes", names.len()), "are");
+        problem.cause += &format!(" This affects {}{rest}.", names[..names.len().min(NAMES_MAX)].join(", "));
+    }
+    groups.into_iter().map(|(problem, _)| problem).collect()
+}

@@ -1,0 +1,90 @@
+//! Finds the problems of schedules, sidecars, placement, volumes and devices.
+
+use super::Observations;
+use crate::{
+    Kind, Problem, Reason, Reference, has_container, node_name,
+    tally::{failed_run, is_suspended},
+};
+use std::time::Duration;
+use swarm_access::View;
+use swarm_planner::{device_statuses, ended_by_itself, move_status, unresolved_affinities};
+use swarm_state::{Node, Service, VolumeMove};
+use swarm_types::{TaskState, Timestamp, schedule::RunState, sidecar::primary_name, volumes::MovePhase};
+
+/// `docker stack deploy` creates services in any order, and needs less time for all of them.
+const REFERENCE_GRACE: Duration = Duration::from_secs(30);
+/// A failed move harms nothing, so it is a problem only until its author has had time to notice.
+const FAILED_MOVE_NOTICE: Duration = Duration::from_secs(15 * 60);
+
+pub(super) fn check_devices(inputs: &Observations<'_>, node: &Node) -> Vec<Problem> {
+    let problems = device_statuses(&inputs.view.state, node).into_iter().filter(|device| device.missing).map(|device| {
+        let title = format!("The device {} is gone from {}", device.names.join(", "), node_name(node));
+        let cause = format!("the task {} still holds it", device.task);
+        let advice = "Restore the device and its CDI spec, and restart the service.";
+        Problem { node: Some(node.id()), ..Problem::warning(Reference::node(node), inputs.now, title, &cause, advice) }
+    });
+    problems.collect()
+}
+
+pub(super) fn check_moves(Observations { view, now, .. }: &Observations<'_>, node: &Node) -> Vec<Problem> {
+    let moves = view.state.volumes().moves().filter(|ended| ended.source == node.id() && now.since(ended.phase_since) < FAILED_MOVE_NOTICE);
+    moves.filter_map(|ended| Some(Problem { node: Some(node.id()), ..describe_failed_move(view, ended)? })).collect()
+}
+
+pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let status = (inputs.autoscaling)(service).filter(|status| status.obstacle.is_some())?;
+    let name = &service.current.spec.name;
+    let advice = format!("See `swarm service inspect --pretty {name}`.");
+    Some(Problem::of_service(service, inputs.now, format!("{name} cannot follow its load"), &status.message, &advice))
+}
+
+pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
+    describe_failed_run(inputs.view, service, inputs.now).or_else(|| describe_skipped_run(service))
+}
+
+fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option<Problem> {
+    let run = failed_run(service)?;
+    let name = &service.current.spec.name;
+    let tasks = view.state.tasks_of_service(service.id).filter(|task| task.job_iteration.map(|it| it.index + 1) == run.number);
+    let task = tasks.filter(|task| task.status.state != TaskState::Complete).max_by_key(|task| (ended_by_itself(task), task.created_at));
+    let cause = task
+        .filter(|task| ended_by_itself(task))
+        .map_or_else(|| run.message.clone(), |task| Reason::of(&view.state, task, now).to_sentence(view));
+    let verdict = if run.state == RunState::TimedOut { "timed out" } else { "failed" };
+    let advice = format!("See `swarm service runs {name}`. `swarm service run {name}` starts another run.");
+    let problem = Problem::of_service(service, run.started_at, format!("The last run of {name} {verdict}"), &cause, &advice);
+    Some(Problem { task_id: task.filter(|task| has_container(task)).map(|task| task.id), ..problem })
+}
+
+fn describe_skipped_run(service: &Service) -> Option<Problem> {
+    let run = service.schedule.as_ref()?.runs.last().filter(|run| run.state == RunState::Skipped && !is_suspended(service))?;
+    let name = &service.current.spec.name;
+    let advice = format!("See `swarm service runs {name}`.");
+    Some(Problem::of_service(service, run.started_at, format!("The last run of {name} was skipped"), &run.message, &advice))
+}
+
+pub(super) fn check_primary(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let spec = (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
+    let primary = primary_name(&spec.labels).filter(|_| view.state.primary_of(spec).is_none())?;
+    let cause = format!("its stack has no service {primary} that can have a sidecar");
+    let advice = format!("Create that service, or run `swarm service rm {}`.", spec.name);
+    Some(Problem::of_service(service, *now, format!("The sidecar {} runs no task", spec.name), &cause, &advice))
+}
+
+pub(super) fn check_affinities(Observations { view, now, .. }: &Observations<'_>, service: &Service) -> Option<Problem> {
+    let spec = (now.since(service.created_at) > REFERENCE_GRACE).then_some(&service.current.spec)?;
+    let cause = format!("its stack has no service {}", unresolved_affinities(&view.state, spec).first()?);
+    let title = format!("The placement of {} names an unknown service", spec.name);
+    Some(Problem::of_service(service, *now, title, &cause, "Correct the name in its label `swarm.placement.*`."))
+}
+
+fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
+    let is_repeated =
+        || view.state.volumes().moves().any(|later| later.attempt > ended.attempt && !later.volumes.is_disjoint(&ended.volumes));
+    let name = ended.volumes.first().filter(|_| ended.phase == MovePhase::Failed && !is_repeated())?;
+    let mut status = move_status(&view.state, ended, 0);
+    view.redact_error(&mut status.error);
+    let title = format!("The volume {name} did not move to {}", status.target);
+    let advice = format!("Its data is still on {}. `swarm volume move` tries again.", status.source);
+    Some(Problem::warning(Reference::new(Kind::Volume, name, name), ended.phase_since, title, &status.error, &advice))
+}

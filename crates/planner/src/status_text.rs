@@ -1,0 +1,82 @@
+//! Reads the texts in the status of a task or an update. No other file of the managers' crates does.
+//!
+//! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and 0.1.0 has stored nothing else.
+
+use crate::{
+    canary::ROLLED_BACK,
+    predicates::is_unschedulable,
+    scheduler::filters::{FILTERS, Filter, NO_NODE},
+    volumes::binding::REASON_PREFIX,
+};
+use swarm_state::Task;
+use swarm_types::UpdateStatus;
+
+/// The meaning of a task's error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TaskError<'a> {
+    /// Has the filter that has rejected the most nodes.
+    NoNode(Filter),
+    /// The node of a local volume cannot run the task.
+    Volume,
+    /// The allocator lacks a network, an address or a port.
+    Network,
+    Unhealthy,
+    /// `detail` is empty or starts with a colon.
+    Exit {
+        code: &'a str,
+        detail: &'a str,
+    },
+    /// `cause` is the response of the registry, if there was one.
+    MissingImage {
+        cause: &'a str,
+        detail: &'a str,
+    },
+    /// Has the quoted command, and why it could not start.
+    Command(&'a str),
+    Unknown,
+}
+
+impl<'a> TaskError<'a> {
+    /// Returns `None` for a task without an error.
+    #[must_use]
+    pub fn of(task: &'a Task) -> Option<Self> {
+        let text = Some(task.status.err.as_str()).filter(|text| !text.is_empty())?;
+        Some(if is_unschedulable(task) { Self::parse_pending(text) } else { Self::parse_failure(text) })
+    }
+
+    /// Only the allocator and the scheduler keep a task pending.
+    pub(crate) fn parse_pending(text: &str) -> Self {
+        let Some(reasons) = text.strip_prefix(NO_NODE) else {
+            return if text.starts_with(REASON_PREFIX) { Self::Volume } else { Self::Network };
+        };
+        let found = FILTERS.into_iter().filter_map(|filter| Some((reasons.find(filter.phrase())?, filter)));
+        Self::NoNode(found.min().map_or(Filter::Ready, |(_, filter)| filter))
+    }
+
+    fn parse_failure(text: &'a str) -> Self {
+        if text.contains("dockerexec: unhealthy container") {
+            Self::Unhealthy
+        } else if let Some((code, detail)) = text.strip_prefix("task: non-zero exit (").and_then(|rest| rest.split_once(')')) {
+            Self::Exit { code, detail }
+        } else if let Some((cause, detail)) = text.split_once("No such image: ") {
+            Self::MissingImage { cause: cause.trim_end_matches(": "), detail }
+        } else {
+            text.find("exec: \"").map_or(Self::Unknown, |at| Self::Command(text[at + "exec: ".len()..].trim_end_matches(": unknown")))
+        }
+    }
+}
+
+/// Whether this filter has rejected any node.
+pub(crate) fn is_rejected_by(task: &Task, filter: Filter) -> bool {
+    task.status.err.contains(filter.phrase())
+}
+
+/// Whether this task has paused the update, or has started its rollback.
+#[must_use]
+pub fn has_failed_update(task: &Task, update: &UpdateStatus) -> bool {
+    update.message.contains(task.id.as_str())
+}
+
+pub(crate) fn is_canary_rollback(update: &UpdateStatus) -> bool {
+    update.message.starts_with(ROLLED_BACK)
+}
