@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the web UI into web/dist, from where the manager embeds it. usage: web.sh [build|dev|test|check|fix]
+# Builds the web UI into web/dist, from where the manager embeds it. usage: web.sh [build|dev|types|test|check|fix]
 set -eu
 cd "$(dirname "$0")/../web"
 task=${1:-build}
@@ -16,7 +16,7 @@ fi
 [ "$task" = build ] || exec npm run --silent "$task"
 
 # A new bundle recompiles the manager, so unchanged sources keep the old one.
-digest=$(find src index.html package-lock.json vite.config.js svelte.config.js -type f | sort | xargs sha256sum | sha256sum)
+digest=$(find src index.html package-lock.json vite.config.js svelte.config.js -type f ! -name schema.d.ts | sort | xargs sha256sum | sha256sum)
 if [ ! -e dist/index.html ] || ! grep -qsxF "$digest" node_modules/.built; then
 	echo "web: building the UI"
 	rm -f node_modules/.built

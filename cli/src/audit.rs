@@ -7,6 +7,7 @@ use crate::output::{print_line, warn};
 use crate::query::Filters;
 use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use crate::times;
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{Timestamp, access::AuditRecord};
 
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: &AuditArgs, invocation: &Invocation, cli: &Cli) ->
     let query =
         [("user", args.user.as_deref()), ("stack", args.stack.as_deref()), ("since", since.as_deref()), ("follow", follows.then_some("1"))];
     let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let path = Filters::default().url("/swarm/audit", &query);
+    let path = Filters::default().url(paths::LIST_AUDIT_RECORDS, &query);
     warn_if_off(cli).await;
     if !follows {
         return print_records(&cli.api.get_text(&path).await?, format);

@@ -8,6 +8,7 @@ use crate::output::{escape_control, print_line, print_raw, stdout_has_colors, wa
 use crate::wording::reword_error;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use swarm_client::paths;
 use swarm_template::natural;
 use swarm_types::{Finding, Severity};
 
@@ -99,7 +100,7 @@ pub(crate) async fn warn_of_setup_problems(cli: &Cli) {
 
 /// Returns `None` if the daemon has no checks, as dockerd does.
 async fn fetch_findings(api: &Api, scope: &str) -> CliResult<Option<Vec<Finding>>> {
-    let text = api.find_text(&format!("/swarm/doctor?scope={scope}")).await?;
+    let text = api.find_text(&format!("{}?scope={scope}", paths::DOCTOR)).await?;
     text.map(|text| serde_json::from_str(&text)).transpose().map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
 }
 

@@ -2,10 +2,6 @@
 
 pub(crate) use swarm_engine_api::{Filters, percent_encode as escape};
 
-pub(crate) fn stack_path(stack: &str) -> String {
-    format!("/swarm/stacks/{}", escape(stack))
-}
-
 /// Checks one value of `--filter`.
 pub(crate) fn check_filter(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains('=') { Ok(text.to_owned()) } else { Err("bad format of filter (expected name=value)".into()) }

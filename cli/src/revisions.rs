@@ -5,10 +5,10 @@ use crate::color;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors};
-use crate::query::escape;
 use crate::render::list::{FORMAT_HELP, ago, capitalized, choose_format, print_rows};
 use anstyle::Style;
 use std::time::SystemTime;
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::Timestamp;
 use swarm_types::deploy::{FieldChange, ObjectAction, ObjectChange, Revision};
@@ -37,7 +37,8 @@ pub(crate) struct DiffArgs {
 /// `kind` is `stack` or `service`.
 pub(crate) async fn history(kind: &str, args: &HistoryArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.names)?;
-    let revisions: Vec<Revision> = cli.api.get(&format!("/swarm/{kind}s/{}/history", escape(name))).await?;
+    let path = if kind == "stack" { paths::list_stack_revisions(name) } else { paths::list_service_revisions(name) };
+    let revisions: Vec<Revision> = cli.api.get(&path).await?;
     let now = Timestamp::from_system(SystemTime::now());
     let header = Header::new([
         ("Revision", "REVISION"),
@@ -69,7 +70,8 @@ pub(crate) async fn diff(kind: &str, args: &DiffArgs, invocation: &Invocation, c
         let invalid = |_| CliError::new(format!("invalid revision {text:?}: expected a number of `swarm {kind} history {name}`"));
         query.push(format!("{parameter}={}", text.parse::<u64>().map_err(invalid)?));
     }
-    let changes: Vec<ObjectChange> = cli.api.get(&format!("/swarm/{kind}s/{}/diff?{}", escape(name), query.join("&"))).await?;
+    let path = if kind == "stack" { paths::diff_stack_revisions(name) } else { paths::diff_service_revisions(name) };
+    let changes: Vec<ObjectChange> = cli.api.get(&format!("{path}?{}", query.join("&"))).await?;
     if changes.is_empty() { print_line("The revisions are equal.") } else { print_changes(&changes) }
 }
 

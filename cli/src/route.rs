@@ -6,6 +6,7 @@ use crate::error::CliResult;
 use crate::output::{print, warn};
 use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
 use std::collections::BTreeSet;
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::routes::{CertificateSource, CertificateStatus, RouteList, RouteStatus};
 
@@ -38,7 +39,7 @@ pub(crate) struct LsArgs {
 pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     let (RouteCommand::Ls(LsArgs { args, .. }) | RouteCommand::Ca(PositionalArgs { args })) = &command;
     invocation.no_args(args)?;
-    let list: Option<RouteList> = cli.api.find("/swarm/routes").await?;
+    let list: Option<RouteList> = cli.api.find(paths::LIST_ROUTES).await?;
     let list = list.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;
     match command {
         RouteCommand::Ls(args) => print_routes(&list, args.format.as_deref()),

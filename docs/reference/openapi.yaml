@@ -1,10 +1,6 @@
+# `make reference` generates this file from `manager/src/api/endpoints.rs`.
 openapi: 3.1.0
 info:
-  title: Swarm's additions to the Docker Engine API
-  version: 0.2.0-dev
-  license:
-    name: Apache-2.0
-    identifier: Apache-2.0
   description: |
     The agent's socket serves the Docker Engine API. This file describes only the endpoints that Docker lacks.
 
@@ -15,1883 +11,5336 @@ info:
     version that the agent does not support gives status 400.
 
     `x-served-by` names the daemon that answers. The agent forwards an operation of the `manager` to the manager on its own host, so that
-    operation fails on a worker.
+    operation fails on a worker with status 503. Without a leader the status is 500. `x-right` names the right that a user needs.
+  license:
+    identifier: Apache-2.0
+    name: Apache-2.0
+  title: Swarm's additions to the Docker Engine API
+  version: 0.2.0-dev
 servers:
-  - url: http://localhost
-    description: The Unix socket /run/swarm/swarm.sock. The host name is ignored. The cluster socket rejects restore and reconnect with 501.
+- description: The Unix socket /run/swarm/swarm.sock. The host name is ignored.
+  url: http://localhost
 paths:
-  /swarm/rebalance:
+  /exec/{id}/ws:
     get:
-      operationId: inspectRebalance
-      x-served-by: manager
-      summary: Show the last rebalance that had moves
-      description: A move leaves the list when its task is deleted.
-      responses:
-        "200":
-          description: The moves and their states.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Rebalance"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-    post:
-      operationId: startRebalance
-      x-served-by: manager
-      summary: Plan and start a rebalance
-      description: Serves `swarm node rebalance`. The managers perform the moves without the client. Only one rebalance runs at a time.
-      responses:
-        "200":
-          description: The plan.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Rebalance"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-    delete:
-      operationId: cancelRebalance
-      x-served-by: manager
-      summary: Cancel the moves that have not begun
-      description: Serves `swarm node rebalance --cancel`.
-      responses:
-        "200":
-          description: The moves and their states.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Rebalance"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/rebalance/plan:
-    get:
-      operationId: planRebalance
-      x-served-by: manager
-      summary: Plan a rebalance and change nothing
-      description: Serves `swarm node rebalance --dry-run`.
-      responses:
-        "200":
-          description: The plan.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Rebalance"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/doctor:
-    get:
-      operationId: doctor
-      x-served-by: agent
-      summary: Check the hosts, the cluster and the paths between nodes
-      description: |
-        Serves `swarm doctor`. The request needs neither dockerd nor a leader, and a failed check is a finding with status 200. On a
-        manager, the agent adds the findings that the leader collects from all nodes, and waits up to 25 s for them. On a worker, and
-        without a leader, the response covers only this host.
+      description: Only the API port serves it. Both sides send binary messages of at most 256 KiB. The close code is 1000 only if the process has ended. If the client leaves first, the process receives Ctrl-C and Ctrl-D.
+      operationId: startTerminal
       parameters:
-        - name: scope
-          in: query
-          description: |
-            `cluster` checks all nodes. `local` checks this host. `setup` returns only the problems of this host that matter after an
-            init or a join.
-          schema:
-            type: string
-            enum: [cluster, local, setup]
-            default: cluster
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
       responses:
-        "200":
-          description: The findings. Except with `setup`, they include the checks that passed.
+        '101':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start an exec with a TTY on a WebSocket
+      x-right: exec
+      x-served-by: manager
+  /swarm/audit:
+    get:
+      description: Serves `swarm audit`. An admin of named stacks gets only their records.
+      operationId: listAuditRecords
+      parameters:
+      - description: Unix seconds with an optional fraction.
+        in: query
+        name: since
+        required: false
+        schema:
+          type: string
+      - description: Keeps the response open for new records.
+        in: query
+        name: follow
+        required: false
+        schema:
+          type: boolean
+      - description: ''
+        in: query
+        name: user
+        required: false
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: stack
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
           content:
-            application/json:
+            application/x-ndjson:
               schema:
-                type: array
-                items: {$ref: "#/components/schemas/Finding"}
-        "400":
-          $ref: "#/components/responses/Error"
-          description: The scope is unknown.
+                $ref: '#/components/schemas/AuditRecord'
+                description: One object per line.
+          description: One record per line, oldest first.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read the audit log
+      x-right: audit
+      x-served-by: manager
+  /swarm/audit/records:
+    post:
+      description: The managers store logins, execs and refusals this way. The API port serves it to no user.
+      operationId: appendAuditRecord
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/AuditRecord'
+        required: true
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Append a record to the audit log
+      x-right: cluster
+      x-served-by: manager
+  /swarm/backup:
+    post:
+      description: The stream contains all secrets and the root key in clear text; `swarm backup` compresses and encrypts it. The request changes nothing. Its method is `POST`, so that a proxy which allows only `GET` rejects it. The stream blocks no write, and slows to 16 MB/s while the cluster commits writes. It has a `BackupHeader` on one line, the state in an internal format, and the line `end of swarm backup`.
+      operationId: backup
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Stream a consistent copy of the cluster's state
+      x-right: cluster
+      x-served-by: manager
+  /swarm/backup/saved:
+    post:
+      description: A client calls it after it has stored a backup. The metrics show the time.
+      operationId: recordBackup
+      parameters: []
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Record the present time as the time of the last backup
+      x-right: cluster
+      x-served-by: manager
   /swarm/build:
     post:
+      description: The API port serves it to the admins of the cluster. Closing the connection cancels the build. The body is a `BuildRequest` on one line, followed by the context as a tar archive. Without tags the status 204 says that the client may build.
       operationId: buildImage
-      x-served-by: agent
-      summary: Build an image on this manager and pin it
-      description: The API port serves it to the admins of the cluster. Closing the connection cancels the build.
       parameters:
-        - name: images
-          in: query
-          description: The tags of the image, with commas and without a registry.
-          schema: {type: string}
+      - description: The tags of the image, with commas and without a registry.
+        in: query
+        name: images
+        required: false
+        schema:
+          type: string
       requestBody:
-        description: >-
-          One line of JSON, followed by the context as a tar archive. All keys are optional: `Dockerfile` (a path in the archive), `Args`,
-          `Labels`, `Target`, `Network`, `Platform`, `ExtraHosts`, `CacheFrom`, `NoCache`, `Pull`, `Secrets` (base64 by id), and `Logins`
-          (a `Username` and a `Secret` in base64, by the domain of a registry).
         content:
           application/octet-stream:
-            schema: {type: string, format: binary}
+            schema:
+              type: string
+        required: true
       responses:
-        "200":
-          description: One object per line, each with one key. The last has `Built` or `Error`.
+        '200':
+          content:
+            application/x-ndjson:
+              schema:
+                $ref: '#/components/schemas/BuildEvent'
+                description: One object per line.
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Build an image on this manager and pin it
+      x-right: cluster
+      x-served-by: agent
+  /swarm/config-versions:
+    get:
+      description: Serves `swarm config ls`. New data goes to Docker's `POST /configs/{id}/update`.
+      operationId: listConfigVersions
+      parameters: []
+      responses:
+        '200':
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  Log: {type: string}
-                  Warning: {type: string}
-                  Error: {type: string}
-                  Built:
-                    type: object
-                    properties:
-                      Digest: {type: string, description: A service names the image as `TAG@DIGEST`.}
-                      Platform: {type: object, description: Has `Architecture` and `OS`.}
-        "204": {description: The request has no tags. The client may build here.}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/NoManager"}
+                items:
+                  $ref: '#/components/schemas/PayloadUsage'
+                type: array
+          description: A config without an entry is at version 1, and no visible service uses it.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the versions of configs that services run
+      x-right: read
+      x-served-by: manager
+  /swarm/doctor:
+    get:
+      description: Serves `swarm doctor`. The request needs neither dockerd nor a leader, and a failed check is a finding with status 200. On a manager, the agent adds the findings that the leader collects from all nodes, and waits up to 25 s for them. On a worker, and without a leader, the response covers only this host.
+      operationId: doctor
+      parameters:
+      - description: '`cluster` checks all nodes. `local` checks this host. `setup` returns only the problems of this host that matter after an init or a join. The default is `cluster`.'
+        in: query
+        name: scope
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/Finding'
+                type: array
+          description: The findings. Except with `setup`, they include the checks that passed.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Check the hosts, the cluster and the paths between nodes
+      x-right: cluster
+      x-served-by: agent
+  /swarm/login:
+    post:
+      description: Only the API port serves it. Other requests need no login before them.
+      operationId: login
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/User'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Check a credential and record a login
+      x-right: read
+      x-served-by: manager
+  /swarm/login-links:
+    post:
+      description: The link works once, within five minutes. The API port must be on. A service account gets no link.
+      operationId: createLoginLink
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/LoginLinkRequest'
+        required: true
+      responses:
+        '201':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/LoginLink'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Issue a link that logs one browser in
+      x-right: read
+      x-served-by: manager
+  /swarm/logs:
+    get:
+      description: 'Needs the right `logs`, and exactly one of `stack`, `service` and `task`. The existing lines come first, in the order of their times: at most 50,000 lines and 8 MiB. A request reads at most 200 tasks on 50 nodes, running tasks first. A `system` line says what is left out. With `follow`, the lines of a node that needs more than three seconds come later.'
+      operationId: readLogs
+      parameters:
+      - description: The number of existing lines of all tasks together, or `all`. Among more than ten tasks, each has a limited share. The default is `all`.
+        in: query
+        name: tail
+        required: false
+        schema:
+          type: string
+      - description: A time in RFC 3339.
+        in: query
+        name: since
+        required: false
+        schema:
+          type: string
+      - description: Keeps the response open for new lines, tasks and services.
+        in: query
+        name: follow
+        required: false
+        schema:
+          type: boolean
+      - description: ''
+        in: query
+        name: stack
+        required: false
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: service
+        required: false
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: task
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/x-ndjson:
+              schema:
+                $ref: '#/components/schemas/LogLine'
+                description: One object per line.
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read the log of a stack, a service or a task
+      x-right: logs
+      x-served-by: manager
+  /swarm/networks/diagnose:
+    get:
+      description: Serves `swarm network diagnose`. A node that does not respond within 14 s has an entry with an `Error`.
+      operationId: diagnoseNetworks
+      parameters:
+      - description: The name, the id or an id prefix of one network. The default is all networks.
+        in: query
+        name: network
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/NodeDiagnosis'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Compare the observed and the desired network state of each node
+      x-right: cluster
+      x-served-by: manager
+  /swarm/nodes/{id}/devices:
+    get:
+      description: Serves `swarm node inspect --pretty`. The list is empty for a client of named stacks.
+      operationId: listNodeDevices
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/DeviceStatus'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the counted devices of a node
+      x-right: read
+      x-served-by: manager
+  /swarm/rebalance:
+    delete:
+      description: Serves `swarm node rebalance --cancel`.
+      operationId: cancelRebalance
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Rebalance'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Cancel the moves that have not begun
+      x-right: cluster
+      x-served-by: manager
+    get:
+      description: A move leaves the list when its task is deleted.
+      operationId: inspectRebalance
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Rebalance'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Show the last rebalance that had moves
+      x-right: cluster
+      x-served-by: manager
+    post:
+      description: Serves `swarm node rebalance`. The managers perform the moves without the client. Only one rebalance runs at a time.
+      operationId: startRebalance
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Rebalance'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Plan and start a rebalance
+      x-right: cluster
+      x-served-by: manager
+  /swarm/rebalance/plan:
+    get:
+      description: Serves `swarm node rebalance --dry-run`.
+      operationId: planRebalance
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Rebalance'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Plan a rebalance and change nothing
+      x-right: cluster
+      x-served-by: manager
+  /swarm/reconnect:
+    post:
+      description: Serves `swarm reconnect`. The node keeps its id and its tasks. An error changes nothing. It reads `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one keeps its value.
+      operationId: reconnect
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              description: The body of Docker's `POST /swarm/join`.
+              type: object
+        required: true
+      responses:
+        '200':
+          description: The addresses are stored, and the node connects in the background. The body is empty.
+        '400':
+          $ref: '#/components/responses/Error'
+          description: The body or an address is invalid.
+        '413':
+          $ref: '#/components/responses/Error'
+          description: The body is larger than 4 MiB.
+        '500':
+          $ref: '#/components/responses/Error'
+          description: The agent could not save its state.
+        '503':
+          $ref: '#/components/responses/Error'
+          description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Change the addresses of this node, or the manager that it contacts
+      x-right: cluster
+      x-served-by: agent
+  /swarm/renew-expired:
+    post:
+      description: Serves `swarm ca --renew-expired`. The request needs no leader. A node gets a certificate only if the cluster still lists it with the key of the expired one. A restart of the manager ends the hour.
+      operationId: renewExpired
+      parameters: []
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Let nodes renew their expired certificates through this manager for one hour
+      x-right: cluster
+      x-served-by: manager
+  /swarm/restore:
+    post:
+      description: The host must not be in a swarm. The agent reads the whole body first, so a broken upload changes nothing. The response comes when the manager is ready. An empty parameter has its default. The body is the stream of `POST /swarm/backup`, not the encrypted file of `swarm backup`.
+      operationId: restore
+      parameters:
+      - description: The address or interface to listen on, with an optional port. The default is `0.0.0.0:2377`.
+        in: query
+        name: ListenAddr
+        required: false
+        schema:
+          type: string
+      - description: The address, interface or host name that other nodes connect to, with an optional port. The default is detected.
+        in: query
+        name: AdvertiseAddr
+        required: false
+        schema:
+          type: string
+      - description: The address or interface for VXLAN. The default is the advertised address.
+        in: query
+        name: DataPathAddr
+        required: false
+        schema:
+          type: string
+      - description: The availability of this node. The default is `active`.
+        in: query
+        name: Availability
+        required: false
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: string
+          description: The id of this node.
+        '400':
+          $ref: '#/components/responses/Error'
+          description: The body is not a backup, a newer version wrote it, or a parameter is invalid.
+        '413':
+          $ref: '#/components/responses/Error'
+          description: The body is larger than 16 GiB.
+        '500':
+          $ref: '#/components/responses/Error'
+          description: The manager did not start with this backup, or the agent could not save its state.
+        '503':
+          $ref: '#/components/responses/Error'
+          description: This host or its dockerd is already in a swarm, or the operation was interrupted.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start the cluster of a backup, with this host as its only manager
+      x-right: cluster
+      x-served-by: agent
+  /swarm/routes:
+    get:
+      description: Serves `swarm route ls` and `swarm route ca`. The response has no keys.
+      operationId: listRoutes
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RouteList'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the routes of the reverse proxy with their certificates and problems
+      x-right: read
+      x-served-by: manager
+  /swarm/secret-versions:
+    get:
+      description: Serves `swarm secret ls`. New data goes to Docker's `POST /secrets/{id}/update`.
+      operationId: listSecretVersions
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/PayloadUsage'
+                type: array
+          description: A secret without an entry is at version 1, and no visible service uses it.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the versions of secrets that services run
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/autoscale:
+    get:
+      description: Serves `swarm service inspect --pretty`. The leader responds.
+      operationId: inspectAutoscaling
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                anyOf:
+                - $ref: '#/components/schemas/AutoscaleStatus'
+                - type: 'null'
+          description: The status, or `null` if the service is not autoscaled.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Describe the autoscaling of a service
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/canary:
+    get:
+      description: Serves `swarm service inspect --pretty`. The counts of requests are about ten seconds old.
+      operationId: inspectCanary
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                anyOf:
+                - $ref: '#/components/schemas/CanaryStatus'
+                - type: 'null'
+          description: The canary, or `null` if none waits for its promotion.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Describe the canary of a service
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/diff:
+    get:
+      description: ''
+      operationId: diffServiceRevisions
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the revision before `to`.
+        in: query
+        name: from
+        required: false
+        schema:
+          type: integer
+      - description: The default is the newest revision.
+        in: query
+        name: to
+        required: false
+        schema:
+          type: integer
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/ObjectChange'
+                type: array
+          description: The service if it differs. The count is no part of a revision.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Compare two revisions of a service
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/history:
+    get:
+      description: ''
+      operationId: listServiceRevisions
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/Revision'
+                type: array
+          description: The revisions, newest first.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the revisions of a service
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/plan:
+    post:
+      description: It takes the request of Docker's `POST /services/{id}/update`, fails as that would, and stores nothing.
+      operationId: planService
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: version
+        required: true
+        schema:
+          type: integer
+      - description: '`previous` plans a rollback.'
+        in: query
+        name: rollback
+        required: false
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              description: Docker's `ServiceSpec`.
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StackPlan'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Show what an update of a service would change
+      x-right: scale
+      x-served-by: manager
+  /swarm/services/{id}/promote:
+    post:
+      description: Serves `swarm service promote`. All canary tasks must run.
+      operationId: promoteCanary
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: Fails the request if the spec has changed since this version.
+        in: query
+        name: version
+        required: false
+        schema:
+          type: integer
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start the rolling update of a service to its canary
+      x-right: deploy
+      x-served-by: manager
+  /swarm/services/{id}/resume:
+    post:
+      description: Serves `swarm service resume`. A job that its label suspends gets status 409.
+      operationId: resumeJob
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Resume the schedule of a job
+      x-right: scale
+      x-served-by: manager
+  /swarm/services/{id}/rollback:
+    post:
+      description: It keeps the number of replicas, and refuses a job.
+      operationId: rollBackService
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the last other revision that succeeded.
+        in: query
+        name: to
+        required: false
+        schema:
+          type: integer
+      - description: Refuses if the spec changed after this version.
+        in: query
+        name: version
+        required: false
+        schema:
+          type: integer
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UpdateResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Return a service to a revision
+      x-right: deploy
+      x-served-by: manager
+  /swarm/services/{id}/run:
+    post:
+      description: Serves `swarm service run`. A forbidden overlap gets status 409.
+      operationId: startRun
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StartedRun'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start a run of a scheduled job now
+      x-right: scale
+      x-served-by: manager
+  /swarm/services/{id}/runs:
+    get:
+      description: Serves `swarm service runs`. A service without a schedule gets status 400.
+      operationId: listRuns
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ScheduleStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Describe the schedule of a job and its last runs
+      x-right: read
+      x-served-by: manager
+  /swarm/services/{id}/suspend:
+    post:
+      description: Serves `swarm service suspend`. The spec and the active runs do not change.
+      operationId: suspendJob
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Suspend the schedule of a job
+      x-right: scale
+      x-served-by: manager
+  /swarm/session:
+    delete:
+      description: It also ends the links and the sessions that this session has requested.
+      operationId: logOutBrowser
+      parameters: []
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: End the session of the request
+      x-right: read
+      x-served-by: manager
+    get:
+      description: Only the API port serves it. It needs no leader.
+      operationId: inspectSession
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Session'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Describe the client and its manager
+      x-right: read
+      x-served-by: manager
+    post:
+      description: Only the API port serves it, without a credential. Later requests need the cookie, and the key in `X-Swarm-Session-Key`. A WebSocket offers the subprotocols `swarm` and `key.KEY` instead. The login, writes and WebSockets need a matching `Origin`.
+      operationId: logInBrowser
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SessionCreate'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SessionKey'
+          description: The key. `Set-Cookie` has the cookie.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Turn a link into a session
+      x-right: read
+      x-served-by: manager
+  /swarm/sessions:
+    delete:
+      description: The default is the client itself. Another user needs the right to rotate that user.
+      operationId: removeSessions
+      parameters:
+      - description: ''
+        in: query
+        name: user
+        required: false
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: End all links and sessions of a user
+      x-right: read
+      x-served-by: manager
+  /swarm/sessions/create:
+    post:
+      description: Managers call it for `POST /swarm/session`. The API port does not serve it.
+      operationId: createSession
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SessionCreate'
+        required: true
+      responses:
+        '201':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/IssuedSession'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Store the session of a link
+      x-right: cluster
+      x-served-by: manager
+  /swarm/stacks:
+    get:
+      description: Serves `swarm stack ls`.
+      operationId: listStacks
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/StackStatus'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the stacks that have a service or a policy
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}:
+    delete:
+      description: Serves `swarm stack reset`. It fails while a deployer names the stack.
+      operationId: resetStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove the grants, the quota and the restriction of a stack
+      x-right: cluster
+      x-served-by: manager
+    get:
+      description: Serves `swarm stack inspect`.
+      operationId: inspectStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StackStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Show the use, the grants and the quota of a stack
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/check:
+    post:
+      description: Serves `swarm stack check`. It stores nothing.
+      operationId: checkStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StackCheck'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/Violation'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List what admission would refuse in the objects of a stack file
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/convert:
+    post:
+      description: The manager reads only the files and variables of the request, and stores nothing. A bind mount needs an absolute source. A secret or config of the stack whose file or variable is missing gets a warning and no data.
+      operationId: convertStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ConvertRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ConvertResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Convert a stack file to the objects of a stack
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/deploy:
+    post:
+      description: ''
+      operationId: deployStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DeployRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/DeployStarted'
+          description: The leader has stored the deployment with its first steps, and continues it.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Deploy a stack
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/deployment:
+    get:
+      description: ''
+      operationId: inspectDeployment
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the newest. The ten before it list no services.
+        in: query
+        name: number
+        required: false
+        schema:
+          type: integer
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Deployment'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Show the progress or the verdict of a deployment
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/diff:
+    get:
+      description: ''
+      operationId: diffStackRevisions
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the revision before `to`.
+        in: query
+        name: from
+        required: false
+        schema:
+          type: integer
+      - description: The default is the newest revision.
+        in: query
+        name: to
+        required: false
+        schema:
+          type: integer
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/ObjectChange'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Compare two revisions of a stack
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/history:
+    get:
+      description: ''
+      operationId: listStackRevisions
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/Revision'
+                type: array
+          description: The revisions, newest first.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the revisions of a stack
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/host-access:
+    get:
+      description: Tells `swarm stack deploy` which keys of a Compose file it converts. The stack need not exist.
+      operationId: inspectStackHostAccess
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StackHostAccess'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the host options that the client may use in a stack
+      x-right: read
+      x-served-by: manager
+  /swarm/stacks/{id}/plan:
+    post:
+      description: Serves `swarm stack plan`. It stores nothing. It needs the right to deploy, because it tells whether the data of a secret differs. The client pins each image first, with `GET /distribution/{name}/json`.
+      operationId: planStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DeployRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StackPlan'
+          description: The plan, also if the manager would refuse the deployment.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Show what a deployment would change
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/remove:
+    post:
+      description: ''
+      operationId: removeStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/ObjectChange'
+                type: array
+          description: The removed objects. Grants and quota stay.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove the objects and the history of a stack in one write
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/rollback:
+    post:
+      description: ''
+      operationId: rollBackStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the last good revision before the current state.
+        in: query
+        name: to
+        required: false
+        schema:
+          type: integer
+      - description: Returns the plan and stores nothing.
+        in: query
+        name: dry-run
+        required: false
+        schema:
+          type: boolean
+      - description: The `Base` of that plan.
+        in: query
+        name: base
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                anyOf:
+                - $ref: '#/components/schemas/DeployStarted'
+                - $ref: '#/components/schemas/StackPlan'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Return a stack to a revision
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/source:
+    get:
+      description: ''
+      operationId: readStackSource
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/StackSource'
+          description: The file before interpolation.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read the newest stack file that a deployment has sent
+      x-right: deploy
+      x-served-by: manager
+  /swarm/stacks/{id}/update:
+    post:
+      description: Serves `swarm stack grant`, `revoke` and `quota`. The stack need not exist.
+      operationId: updateStack
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/StackPolicyUpdate'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UpdateResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Change the grants or the quota of a stack
+      x-right: cluster
+      x-served-by: manager
+  /swarm/summaries/{id}:
+    get:
+      description: The schema `Summaries` lists the summaries with their filters, sort keys and fields. They may change with the UI in any release. A summary shows and counts only the stacks of the client.
+      operationId: readSummary
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is `0`.
+        in: query
+        name: offset
+        required: false
+        schema:
+          type: integer
+      - description: The default is `50`. The maximum is 200.
+        in: query
+        name: limit
+        required: false
+        schema:
+          type: integer
+      - description: A part of a name, or a prefix of an id.
+        in: query
+        name: search
+        required: false
+        schema:
+          type: string
+      - description: '`KEY`, or `-KEY` for the descending order.'
+        in: query
+        name: sort
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema: true
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read a counted, sorted and paged summary for the web UI
+      x-right: read
+      x-served-by: manager
+  /swarm/users:
+    get:
+      description: An admin of named stacks sees only the users whose rights its own include.
+      operationId: listUsers
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/User'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List users
+      x-right: users
+      x-served-by: manager
+  /swarm/users/create:
+    post:
+      description: The named stacks of a deployer or an admin become restricted.
+      operationId: createUser
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/UserCreate'
+        required: true
+      responses:
+        '201':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/IssuedCredential'
+          description: The credential. No later response shows it.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Create a user with its first credential
+      x-right: users
+      x-served-by: manager
+  /swarm/users/{id}:
+    delete:
+      description: Ends its open streams. Its stacks stay restricted.
+      operationId: removeUser
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a user
+      x-right: users
+      x-served-by: manager
+    get:
+      description: Serves `swarm user inspect`.
+      operationId: inspectUser
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/User'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Inspect a user
+      x-right: users
+      x-served-by: manager
+  /swarm/users/{id}/rotate:
+    post:
+      description: Without `Keep`, it revokes the earlier credentials and ends their streams.
+      operationId: rotateUser
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/CredentialRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/IssuedCredential'
+          description: The credential. No later response shows it.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Issue a new credential
+      x-right: users
+      x-served-by: manager
+  /swarm/users/{id}/update:
+    post:
+      description: A change ends its open streams. Its credentials stay valid.
+      operationId: updateUser
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The current version of the user.
+        in: query
+        name: version
+        required: true
+        schema:
+          type: integer
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/Rights'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UpdateResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Replace the rights of a user
+      x-right: users
+      x-served-by: manager
+  /swarm/volume-imports:
+    post:
+      description: Only managers call it. The API port does not serve it.
+      operationId: recordVolumeImport
+      parameters:
+      - description: The name.
+        in: query
+        name: volume
+        required: true
+        schema:
+          type: string
+      - description: The id.
+        in: query
+        name: node
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Record the node of an imported volume
+      x-right: cluster
+      x-served-by: manager
+  /swarm/volume-moves:
+    get:
+      description: Serves `swarm volume move`.
+      operationId: listVolumeMoves
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/VolumeMoveStatus'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the running moves of volumes, and the last ended ones
+      x-right: cluster
+      x-served-by: manager
+  /swarm/volume-uses:
+    get:
+      description: Serves `swarm node drain` and `swarm service inspect --pretty`.
+      operationId: listVolumeUses
+      parameters:
+      - description: Selects the volumes on this node.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
+      - description: Selects the slots of this service.
+        in: query
+        name: service
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/VolumeUse'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List on which nodes the slots have their local volumes
+      x-right: read
+      x-served-by: manager
   /swarm/volumes:
     get:
-      operationId: listClusterVolumes
-      x-served-by: manager
-      summary: List the volumes of all nodes
       description: Asks the nodes. Without filters it adds the recorded volumes that no node has listed.
+      operationId: listClusterVolumes
       parameters:
-        - {name: filters, in: query, description: As for `GET /volumes`., schema: {type: string}}
-        - {name: size, in: query, description: Measures for five seconds at most., schema: {type: boolean}}
+      - description: As for `GET /volumes`.
+        in: query
+        name: filters
+        required: false
+        schema:
+          type: string
+      - description: Measures for five seconds at most.
+        in: query
+        name: size
+        required: false
+        schema:
+          type: boolean
       responses:
-        "200":
-          description: One item for each volume and node, and a warning for each node without a list.
+        '200':
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  Warnings: {type: array, items: {type: string}}
-                  Volumes:
-                    type: array
-                    items:
-                      type: object
-                      description: Also has Docker's `Name`, `Driver`, `Scope`, `Mountpoint` and `Labels`.
-                      properties:
-                        NodeID: {type: string}
-                        Node: {type: string, description: The hostname.}
-                        Size: {type: [integer, "null"], description: The bytes of all files.}
-                        Services: {type: array, items: {type: string}}
-                        State:
-                          enum: ["", moving, incomplete, missing, unreachable, kept copy, "kept copy, missing", "kept copy, unreachable"]
-        "409": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/Error"}
+                $ref: '#/components/schemas/VolumeListing'
+          description: One item for each volume and node, and a warning for each node without a list.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the volumes of all nodes
+      x-right: cluster
+      x-served-by: manager
   /swarm/volumes/{id}:
     delete:
-      operationId: removeVolumeCopy
-      x-served-by: manager
-      summary: Remove a volume from one node and from the records
       description: Also removes the stopped containers of tasks that hold the volume.
+      operationId: removeVolumeCopy
       parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: node, in: query, required: true, description: A hostname or an id., schema: {type: string}}
-        - {name: force, in: query, description: Accepts a missing volume., schema: {type: boolean}}
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: A hostname or an id.
+        in: query
+        name: node
+        required: true
+        schema:
+          type: string
+      - description: Accepts a missing volume.
+        in: query
+        name: force
+        required: false
+        schema:
+          type: boolean
       responses:
-        "204": {description: The volume is removed.}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/Error"}
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a volume from one node and from the records
+      x-right: cluster
+      x-served-by: manager
+  /swarm/volumes/{id}/adopt:
+    post:
+      description: Serves `swarm volume adopt`.
+      operationId: adoptVolume
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The node that has the data.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
+      - description: The node of the copy, if several nodes have the volume.
+        in: query
+        name: from
+        required: false
+        schema:
+          type: string
+      - description: Binds only this slot, such as `db.2`, and ignores `from`.
+        in: query
+        name: slot
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Declare which node has the data of a volume
+      x-right: cluster
+      x-served-by: manager
+  /swarm/volumes/{id}/cancel-move:
+    post:
+      description: Serves `swarm volume move --cancel`.
+      operationId: cancelVolumeMove
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/VolumeMoveStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Cancel the move of a volume
+      x-right: cluster
+      x-served-by: manager
   /swarm/volumes/{id}/export:
     post:
+      description: A failure breaks the response before the end of the archive. The header `Swarm-Volume-In-Use` says whether a container runs with the volume.
       operationId: exportVolume
-      x-served-by: manager
-      summary: Read a volume as a tar archive
-      description: A failure breaks the response before the end of the archive.
       parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: node, in: query, description: The default is the only node with the volume., schema: {type: string}}
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the only node with the volume.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
       responses:
-        "200":
-          description: The archive.
-          headers:
-            Swarm-Volume-In-Use: {description: Whether a container runs with the volume., schema: {type: boolean}}
+        '200':
           content:
             application/x-tar:
-              schema: {type: string, format: binary}
-        "404": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/Error"}
+              schema:
+                type: string
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read a volume as a tar archive
+      x-right: cluster
+      x-served-by: manager
+  /swarm/volumes/{id}/forget:
+    post:
+      description: Serves `swarm volume forget`.
+      operationId: forgetVolume
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The node of the copy, if several nodes have the volume.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          description: The slots of that copy start on an empty volume.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Give up the data of a volume on one node
+      x-right: cluster
+      x-served-by: manager
   /swarm/volumes/{id}/import:
     post:
-      operationId: importVolume
-      x-served-by: manager
-      summary: Fill a new or empty volume from a tar archive
       description: The volume gets all files or none. The cluster records its node.
+      operationId: importVolume
       parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: node, in: query, description: The default is the only node with the volume or else this manager., schema: {type: string}}
-        - {name: labels, in: query, description: A JSON object., schema: {type: string}}
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the only node with the volume or else this manager.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
+      - description: A JSON object.
+        in: query
+        name: labels
+        required: false
+        schema:
+          type: string
       requestBody:
         content:
           application/x-tar:
-            schema: {type: string, format: binary}
-      responses:
-        "200":
-          description: The files are on the disk.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  Node: {type: string, description: The hostname.}
-                  Warnings: {type: array, items: {type: string}}
-        "400": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/Error"}
-  /swarm/volume-imports:
-    post:
-      operationId: recordVolumeImport
-      x-served-by: manager
-      summary: Record the node of an imported volume
-      description: Only managers call it. The API port does not serve it.
-      parameters:
-        - {name: volume, in: query, required: true, description: The name., schema: {type: string}}
-        - {name: node, in: query, required: true, description: The id., schema: {type: string}}
-      responses:
-        "200": {description: The record is stored.}
-        "409": {$ref: "#/components/responses/Error"}
-        "503": {$ref: "#/components/responses/Error"}
-  /swarm/login:
-    post:
-      operationId: login
-      x-served-by: manager
-      summary: Check a credential and record a login
-      description: Only the API port serves it. Other requests need no login before them.
-      responses:
-        "200":
-          description: The user of the credential.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/User"}
-        "401": {$ref: "#/components/responses/Error"}
-        "429": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/login-links:
-    post:
-      operationId: createLoginLink
-      x-served-by: manager
-      summary: Issue a link that logs one browser in
-      description: >-
-        The link works once, within five minutes. The API port must be on. A service account gets no link.
-      requestBody:
-        required: true
-        content:
-          application/json:
             schema:
-              type: object
-              properties:
-                User: {type: string, description: Empty for the client itself. Another user needs the right to rotate that user.}
-      responses:
-        "201":
-          description: The link.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  URLs: {type: array, items: {type: string}, description: The first one is preferred.}
-                  ExpiresAt: {type: string, format: date-time}
-                  User: {type: string, description: The name in the audit log.}
-                  UsesProxy: {type: boolean, description: Whether the first URL has the host in `API.UIHost` of the settings.}
-                  Fingerprint: {type: string, description: The SHA-256 of the certificate of the API port.}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-  /swarm/session:
-    post:
-      operationId: logInBrowser
-      x-served-by: manager
-      summary: Turn a link into a session
-      description: >-
-        Only the API port serves it, without a credential. Later requests need the cookie, and the key in `X-Swarm-Session-Key`.
-        A WebSocket offers the subprotocols `swarm` and `key.KEY` instead. The login, writes and WebSockets need a matching `Origin`.
-      requestBody:
+              type: string
         required: true
-        content:
-          application/json:
-            schema:
-              type: object
-              properties:
-                Code: {type: string, description: The fragment of the link.}
       responses:
-        "200":
-          description: The key. `Set-Cookie` has the cookie.
+        '200':
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  Key: {type: string}
-        "401": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "429": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-    get:
-      operationId: inspectSession
+                $ref: '#/components/schemas/ImportedVolume'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Fill a new or empty volume from a tar archive
+      x-right: cluster
       x-served-by: manager
-      summary: Describe the client and its manager
-      description: >-
-        Only the API port serves it. It needs no leader.
-      responses:
-        "200":
-          description: The session.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  User: {type: string}
-                  Rights: {$ref: "#/components/schemas/Rights"}
-                  Granted: {type: array, items: {type: string}}
-                  Manager: {type: string, description: The host name of the manager that responds.}
-                  HasQuorum: {type: boolean}
-                  Managers: {type: array, items: {type: object, properties: {Name: {type: string}, URL: {type: string}}}}
-        "401": {$ref: "#/components/responses/Error"}
-    delete:
-      operationId: logOutBrowser
-      x-served-by: manager
-      summary: End the session of the request
-      description: >-
-        It also ends the links and the sessions that this session has requested.
-      responses:
-        "204":
-          description: The client has no session now.
-        "401": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-  /swarm/sessions:
-    delete:
-      operationId: removeSessions
-      x-served-by: manager
-      summary: End all links and sessions of a user
-      description: >-
-        The default is the client itself. Another user needs the right to rotate that user.
-      parameters:
-        - {name: user, in: query, schema: {type: string}}
-      responses:
-        "204":
-          description: The user has no session now.
-        "403": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-  /swarm/sessions/create:
-    post:
-      operationId: createSession
-      x-served-by: manager
-      summary: Store the session of a link
-      description: >-
-        Managers call it for `POST /swarm/session`. The API port does not serve it.
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema:
-              type: object
-              properties:
-                Code: {type: string, description: The fragment of the link.}
-      responses:
-        "201":
-          description: The secrets of the session.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  Key: {type: string}
-                  Cookie: {type: string}
-                  ExpiresAt: {type: string, format: date-time}
-        "401": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-  /exec/{id}/ws:
-    get:
-      operationId: startTerminal
-      x-served-by: manager
-      summary: Start an exec with a TTY on a WebSocket
-      description: >-
-        Only the API port serves it. Both sides send binary messages of at most 256 KiB. The close code is 1000 only if the process
-        has ended. If the client leaves first, the process receives Ctrl-C and Ctrl-D.
-      parameters:
-        - {name: id, in: path, required: true, schema: {type: string}}
-      responses:
-        "101":
-          description: The WebSocket is open.
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-  /swarm/users:
-    get:
-      operationId: listUsers
-      x-served-by: manager
-      summary: List users
-      description: An admin of named stacks sees only the users whose rights its own include.
-      responses:
-        "200":
-          description: The users, sorted by name.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/User"}}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/users/create:
-    post:
-      operationId: createUser
-      x-served-by: manager
-      summary: Create a user with its first credential
-      description: The named stacks of a deployer or an admin become restricted.
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/UserCreate"}
-      responses:
-        "201":
-          description: The credential. No later response shows it.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/IssuedCredential"}
-        "400": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/users/{id}:
-    get:
-      operationId: inspectUser
-      x-served-by: manager
-      summary: Inspect a user
-      description: Serves `swarm user inspect`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
-      responses:
-        "200":
-          description: The user.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/User"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-    delete:
-      operationId: removeUser
-      x-served-by: manager
-      summary: Remove a user
-      description: Ends its open streams. Its stacks stay restricted.
-      parameters:
-        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
-      responses:
-        "204":
-          description: The user is removed.
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/users/{id}/update:
-    post:
-      operationId: updateUser
-      x-served-by: manager
-      summary: Replace the rights of a user
-      description: A change ends its open streams. Its credentials stay valid.
-      parameters:
-        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
-        - {name: version, in: query, required: true, description: The current version of the user., schema: {type: integer}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/Rights"}
-      responses:
-        "200":
-          description: The rights are stored.
-          content:
-            application/json:
-              schema: {type: object, properties: {Warnings: {type: array, items: {type: string}}}}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/users/{id}/rotate:
-    post:
-      operationId: rotateUser
-      x-served-by: manager
-      summary: Issue a new credential
-      description: Without `Keep`, it revokes the earlier credentials and ends their streams.
-      parameters:
-        - {name: id, in: path, required: true, description: The name or the full id., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/CredentialRequest"}
-      responses:
-        "200":
-          description: The credential. No later response shows it.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/IssuedCredential"}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/logs:
-    get:
-      operationId: readLogs
-      x-served-by: manager
-      summary: Read the log of a stack, a service or a task
-      description: >-
-        Needs the right `logs`, and exactly one of `stack`, `service` and `task`. The existing lines come first, in the order of their
-        times: at most 50,000 lines and 8 MiB. A request reads at most 200 tasks on 50 nodes, running tasks first. A `system` line says
-        what is left out. With `follow`, the lines of a node that needs more than three seconds come later.
-      parameters:
-        - {name: stack, in: query, schema: {type: string}}
-        - {name: service, in: query, schema: {type: string}}
-        - {name: task, in: query, schema: {type: string}}
-        - name: tail
-          in: query
-          description: The number of existing lines of all tasks together, or `all`. Among more than ten tasks, each has a limited share.
-          schema: {type: string, default: all}
-        - {name: since, in: query, schema: {type: string, format: date-time}}
-        - {name: follow, in: query, description: "Keeps the response open for new lines, tasks and services.", schema: {type: boolean}}
-      responses:
-        "200":
-          description: One object per line.
-          content:
-            application/x-ndjson:
-              schema:
-                type: object
-                properties:
-                  Time: {type: string, format: date-time}
-                  TaskID: {type: string, description: "Empty in a `system` line, like `Task` and `Node`."}
-                  Task: {type: string}
-                  Node: {type: string, description: The host name.}
-                  Stream: {type: string, enum: [stdout, stderr, system]}
-                  Text: {type: string, description: "Without the line end, and cut after 16 KiB. U+FFFD replaces invalid UTF-8."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/audit:
-    get:
-      operationId: listAuditRecords
-      x-served-by: manager
-      summary: Read the audit log
-      description: Serves `swarm audit`. An admin of named stacks gets only their records.
-      parameters:
-        - {name: user, in: query, schema: {type: string}}
-        - {name: stack, in: query, schema: {type: string}}
-        - {name: since, in: query, description: Unix seconds with an optional fraction., schema: {type: string}}
-        - {name: follow, in: query, description: Keeps the response open for new records., schema: {type: boolean}}
-      responses:
-        "200":
-          description: One record per line, oldest first.
-          content:
-            application/x-ndjson:
-              schema: {$ref: "#/components/schemas/AuditRecord"}
-        "400": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/audit/records:
-    post:
-      operationId: appendAuditRecord
-      x-served-by: manager
-      summary: Append a record to the audit log
-      description: The managers store logins, execs and refusals this way. The API port serves it to no user.
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/AuditRecord"}
-      responses:
-        "200": {description: The record is stored.}
-        "400": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/summaries/{id}:
-    get:
-      operationId: readSummary
-      x-served-by: manager
-      summary: Read a counted, sorted and paged summary for the web UI
-      description: >-
-        `web/src/api/summaries.ts` lists the summaries with their filters, sort keys and fields. They may change with the UI in any release.
-        A summary shows and counts only the stacks of the client.
-      parameters:
-        - {name: id, in: path, required: true, description: "The name of the summary, for example `problems`.", schema: {type: string}}
-        - {name: offset, in: query, schema: {type: integer, default: 0}}
-        - {name: limit, in: query, schema: {type: integer, default: 50, maximum: 200}}
-        - {name: search, in: query, description: "A part of a name, or a prefix of an id.", schema: {type: string}}
-        - {name: sort, in: query, description: "`KEY`, or `-KEY` for the descending order.", schema: {type: string}}
-      responses:
-        "200": {description: The summary., content: {application/json: {schema: {}}}}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/watch:
-    get:
-      operationId: watchSummaries
-      x-served-by: manager
-      summary: Follow up to 12 summaries on a WebSocket
-      description: >-
-        Only the API port serves it. The messages are `WatchRequest` and `WatchMessage` of `web/src/api/summaries.ts`. Changes arrive once a
-        second, or later if they exceed 16 KB/s or are costly to compute. An invalid request closes the socket with code 1008. The socket
-        also closes when the rights of the client change, when the manager loses the quorum, and when the client does not read for 30 s.
-      responses:
-        "101": {description: The WebSocket is open.}
-        "400": {$ref: "#/components/responses/Error"}
-        "429": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-  /swarm/stacks:
-    get:
-      operationId: listStacks
-      x-served-by: manager
-      summary: List the stacks that have a service or a policy
-      description: Serves `swarm stack ls`.
-      responses:
-        "200":
-          description: The stacks of the client, by name.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/StackStatus"}}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}:
-    get:
-      operationId: inspectStack
-      x-served-by: manager
-      summary: Show the use, the grants and the quota of a stack
-      description: Serves `swarm stack inspect`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "200":
-          description: The stack.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/StackStatus"}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-    delete:
-      operationId: resetStack
-      x-served-by: manager
-      summary: Remove the grants, the quota and the restriction of a stack
-      description: Serves `swarm stack reset`. It fails while a deployer names the stack.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "204": {description: The policy is removed.}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/update:
-    post:
-      operationId: updateStack
-      x-served-by: manager
-      summary: Change the grants or the quota of a stack
-      description: Serves `swarm stack grant`, `revoke` and `quota`. The stack need not exist.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/StackPolicyUpdate"}
-      responses:
-        "200":
-          description: The policy is stored.
-          content:
-            application/json:
-              schema: {type: object, properties: {Warnings: {type: array, items: {type: string}}}}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/convert:
-    post:
-      operationId: convertStack
-      x-served-by: manager
-      summary: Convert a stack file to the objects of a stack
-      description: >-
-        The manager reads only the files and variables of the request, and stores nothing. A bind mount needs an absolute source.
-        A secret or config of the stack whose file or variable is missing gets a warning and no data.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/ConvertRequest"}
-      responses:
-        "200":
-          description: The objects, or the errors of the file.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/ConvertResponse"}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/plan:
-    post:
-      operationId: planStack
-      x-served-by: manager
-      summary: Show what a deployment would change
-      description: >-
-        Serves `swarm stack plan`. It stores nothing. It needs the right to deploy, because it tells whether the data of a secret
-        differs. The client pins each image first, with `GET /distribution/{name}/json`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/DeployRequest"}
-      responses:
-        "200":
-          description: The plan, also if the manager would refuse the deployment.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/StackPlan"}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/deploy:
-    post:
-      operationId: deployStack
-      x-served-by: manager
-      summary: Deploy a stack
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/DeployRequest"}
-      responses:
-        "200":
-          description: The leader has stored the deployment with its first steps, and continues it.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/DeployStarted"}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/deployment:
-    get:
-      operationId: inspectDeployment
-      x-served-by: manager
-      summary: Show the progress or the verdict of a deployment
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-        - {name: number, in: query, description: The default is the newest. The ten before it list no services., schema: {type: integer}}
-      responses:
-        "200":
-          description: The deployment.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Deployment"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/history:
-    get:
-      operationId: listStackRevisions
-      x-served-by: manager
-      summary: List the revisions of a stack
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "200":
-          description: The revisions, newest first.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/Revision"}}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/diff:
-    get:
-      operationId: diffStackRevisions
-      x-served-by: manager
-      summary: Compare two revisions of a stack
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-        - {name: from, in: query, description: The default is the revision before `to`., schema: {type: integer}}
-        - {name: to, in: query, description: The default is the newest revision., schema: {type: integer}}
-      responses:
-        "200":
-          description: The objects that differ.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/source:
-    get:
-      operationId: readStackSource
-      x-served-by: manager
-      summary: Read the newest stack file that a deployment has sent
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "200":
-          description: The file before interpolation.
-          content:
-            application/json:
-              schema: {type: object, properties: {Text: {type: string}}}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/rollback:
-    post:
-      operationId: rollBackStack
-      x-served-by: manager
-      summary: Return a stack to a revision
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-        - {name: to, in: query, description: The default is the last good revision before the current state., schema: {type: integer}}
-        - {name: dry-run, in: query, description: Returns the plan and stores nothing., schema: {type: boolean}}
-        - {name: base, in: query, description: The `Base` of that plan., schema: {type: string}}
-      responses:
-        "200":
-          description: The accepted rollback, or its plan.
-          content:
-            application/json:
-              schema: {anyOf: [{$ref: "#/components/schemas/DeployStarted"}, {$ref: "#/components/schemas/StackPlan"}]}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/remove:
-    post:
-      operationId: removeStack
-      x-served-by: manager
-      summary: Remove the objects and the history of a stack in one write
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "200":
-          description: The removed objects. Grants and quota stay.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
-        "400": {$ref: "#/components/responses/Error"}
-        "403": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/nodes/{id}/devices:
-    get:
-      operationId: listNodeDevices
-      x-served-by: manager
-      summary: List the counted devices of a node
-      description: Serves `swarm node inspect --pretty`. The list is empty for a client of named stacks.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the node., schema: {type: string}}
-      responses:
-        "200":
-          description: The devices.
-          content:
-            application/json:
-              schema:
-                type: array
-                items:
-                  type: object
-                  properties:
-                    Names: {type: array, items: {type: string}, description: The CDI names or the paths of the device.}
-                    Task: {type: string, description: The name of the task that holds it. Empty if it is free.}
-                    Missing: {type: boolean, description: Whether it has vanished since the task got it.}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/host-access:
-    get:
-      operationId: inspectStackHostAccess
-      x-served-by: manager
-      summary: List the host options that the client may use in a stack
-      description: Tells `swarm stack deploy` which keys of a Compose file it converts. The stack need not exist.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      responses:
-        "200":
-          description: The options.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  Enabled: {type: boolean, description: The value of `HostAccess` in the spec of the swarm.}
-                  Options: {type: array, items: {type: string}, description: Names such as `gpus` and `privileged`.}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/stacks/{id}/check:
-    post:
-      operationId: checkStack
-      x-served-by: manager
-      summary: List what admission would refuse in the objects of a stack file
-      description: Serves `swarm stack check`. It stores nothing.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the stack., schema: {type: string}}
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/StackCheck"}
-      responses:
-        "200":
-          description: The violations that the current grants leave.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/Violation"}}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/secret-versions:
-    get:
-      operationId: listSecretVersions
-      x-served-by: manager
-      summary: List the versions of secrets that services run
-      description: Serves `swarm secret ls`. New data goes to Docker's `POST /secrets/{id}/update`.
-      responses:
-        "200":
-          description: A secret without an entry is at version 1, and no visible service uses it.
-          content:
-            application/json:
-              schema:
-                type: array
-                items: {$ref: "#/components/schemas/PayloadUsage"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/config-versions:
-    get:
-      operationId: listConfigVersions
-      x-served-by: manager
-      summary: List the versions of configs that services run
-      description: Serves `swarm config ls`. New data goes to Docker's `POST /configs/{id}/update`.
-      responses:
-        "200":
-          description: A config without an entry is at version 1, and no visible service uses it.
-          content:
-            application/json:
-              schema:
-                type: array
-                items: {$ref: "#/components/schemas/PayloadUsage"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/runs:
-    get:
-      operationId: listRuns
-      x-served-by: manager
-      summary: Describe the schedule of a job and its last runs
-      description: Serves `swarm service runs`. A service without a schedule gets status 400.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200":
-          description: The schedule.
-          content:
-            application/json:
-              schema:
-                type: object
-                properties:
-                  Schedule: {type: string}
-                  Timezone: {type: string}
-                  Suspended: {type: boolean}
-                  NextRunAt: {type: [string, "null"], format: date-time}
-                  LastSuccessAt: {type: [string, "null"], format: date-time}
-                  Runs:
-                    type: array
-                    description: Newest first.
-                    items:
-                      type: object
-                      properties:
-                        Number: {type: [integer, "null"], description: Null for skipped times.}
-                        State: {type: string, enum: [running, succeeded, failed, timed-out, replaced, skipped]}
-                        ScheduledAt: {type: [string, "null"], format: date-time, description: Null if a client has started the run.}
-                        StartedAt: {type: string, format: date-time}
-                        EndedAt: {type: [string, "null"], format: date-time}
-                        Message: {type: string, description: Why the run has not succeeded.}
-                        Skipped: {type: integer, description: The number of skipped times from `ScheduledAt` on.}
-                        Tasks:
-                          type: array
-                          description: Oldest first. Each attempt is a task.
-                          items:
-                            type: object
-                            properties:
-                              ID: {type: string}
-                              NodeID: {type: [string, "null"]}
-                              State: {type: string}
-                              ExitCode: {type: [integer, "null"]}
-                              Error: {type: string}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/run:
-    post:
-      operationId: startRun
-      x-served-by: manager
-      summary: Start a run of a scheduled job now
-      description: Serves `swarm service run`. A forbidden overlap gets status 409.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200":
-          description: The run has started.
-          content:
-            application/json:
-              schema: {type: object, properties: {Number: {type: integer}}}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/suspend:
-    post:
-      operationId: suspendJob
-      x-served-by: manager
-      summary: Suspend the schedule of a job
-      description: Serves `swarm service suspend`. The spec and the active runs do not change.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200": {description: The schedule is suspended.}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/resume:
-    post:
-      operationId: resumeJob
-      x-served-by: manager
-      summary: Resume the schedule of a job
-      description: Serves `swarm service resume`. A job that its label suspends gets status 409.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200": {description: The schedule counts from now.}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "409": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/history:
-    get:
-      operationId: listServiceRevisions
-      x-served-by: manager
-      summary: List the revisions of a service
-      parameters:
-        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
-      responses:
-        "200":
-          description: The revisions, newest first.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/Revision"}}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/diff:
-    get:
-      operationId: diffServiceRevisions
-      x-served-by: manager
-      summary: Compare two revisions of a service
-      parameters:
-        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
-        - {name: from, in: query, description: The default is the revision before `to`., schema: {type: integer}}
-        - {name: to, in: query, description: The default is the newest revision., schema: {type: integer}}
-      responses:
-        "200":
-          description: The service if it differs. The count is no part of a revision.
-          content:
-            application/json:
-              schema: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/rollback:
-    post:
-      operationId: rollBackService
-      x-served-by: manager
-      summary: Return a service to a revision
-      description: It keeps the number of replicas, and refuses a job.
-      parameters:
-        - {name: id, in: path, required: true, description: The name or id of the service., schema: {type: string}}
-        - {name: to, in: query, description: The default is the last other revision that succeeded., schema: {type: integer}}
-        - {name: version, in: query, description: Refuses if the spec changed after this version., schema: {type: integer}}
-      responses:
-        "200":
-          description: The rollback has started.
-          content:
-            application/json:
-              schema: {type: object, properties: {Warnings: {description: A list of texts or null.}}}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/autoscale:
-    get:
-      operationId: inspectAutoscaling
-      x-served-by: manager
-      summary: Describe the autoscaling of a service
-      description: Serves `swarm service inspect --pretty`. The leader responds.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200":
-          description: The status, or `null` if the service is not autoscaled.
-          content:
-            application/json:
-              schema:
-                type: [object, "null"]
-                properties:
-                  Min: {type: integer}
-                  Max: {type: integer}
-                  Replicas: {type: integer}
-                  Paused: {type: boolean}
-                  Metrics: {type: array, items: {$ref: "#/components/schemas/MetricFigures"}}
-                  Obstacle: {enum: [max, quota, capacity, no-metric, null], description: Why the count cannot follow the load.}
-                  Message: {type: string}
-                  Decisions:
-                    type: array
-                    description: The last five, oldest first.
-                    items:
-                      type: object
-                      properties:
-                        At: {type: string, format: date-time}
-                        From: {type: integer}
-                        To: {type: integer}
-                        Reason: {type: string}
-                        Figures: {oneOf: [{$ref: "#/components/schemas/MetricFigures"}, {type: "null"}]}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/canary:
-    get:
-      operationId: inspectCanary
-      x-served-by: manager
-      summary: Describe the canary of a service
-      description: Serves `swarm service inspect --pretty`. The counts of requests are about ten seconds old.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-      responses:
-        "200":
-          description: The canary, or `null` if none waits for its promotion.
-          content:
-            application/json:
-              schema:
-                type: [object, "null"]
-                properties:
-                  Stable: {$ref: "#/components/schemas/CanaryGroup"}
-                  Canary: {$ref: "#/components/schemas/CanaryGroup"}
-                  SharePercent: {type: [integer, "null"], description: The canary's share of the proxy's requests. Null without a route.}
-                  PromotesAt: {type: [string, "null"], format: date-time, description: The earliest time of an automatic promotion.}
-                  Tasks: {type: array, items: {type: string}, description: The ids of the canary tasks.}
-                  IsAutomatic: {type: boolean, description: Whether the leader promotes the canary without a client.}
-                  Message: {type: string, description: What the canary waits for.}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/volume-uses:
-    get:
-      operationId: listVolumeUses
-      x-served-by: manager
-      summary: List on which nodes the slots have their local volumes
-      description: Serves `swarm node drain` and `swarm service inspect --pretty`.
-      parameters:
-        - {name: node, in: query, description: "Selects the volumes on this node.", schema: {type: string}}
-        - {name: service, in: query, description: "Selects the slots of this service.", schema: {type: string}}
-      responses:
-        "200": {description: "A list of objects with Volume, Service, Slot, Node and Sticky."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/volume-moves:
-    get:
-      operationId: listVolumeMoves
-      x-served-by: manager
-      summary: List the running moves of volumes, and the last ended ones
-      description: Serves `swarm volume move`.
-      responses:
-        "200": {description: "A list of objects with ID, Volumes, Source, Target, Phase, Error, CopiedBytes and StartedAt."}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
   /swarm/volumes/{id}/move:
     post:
-      operationId: moveVolume
-      x-served-by: manager
-      summary: Start to move a volume and its tasks to another node
       description: Serves `swarm volume move`.
+      operationId: moveVolume
       parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: to, in: query, description: "The target. Without it the scheduler chooses.", schema: {type: string}}
-        - {name: from, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The target. Without it the scheduler chooses.
+        in: query
+        name: to
+        required: false
+        schema:
+          type: string
+      - description: The node of the copy, if several nodes have the volume.
+        in: query
+        name: from
+        required: false
+        schema:
+          type: string
       responses:
-        "200": {description: "The move, as listVolumeMoves shows it."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/volumes/{id}/cancel-move:
-    post:
-      operationId: cancelVolumeMove
-      x-served-by: manager
-      summary: Cancel the move of a volume
-      description: Serves `swarm volume move --cancel`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-      responses:
-        "200": {description: "The move, as listVolumeMoves shows it."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/volumes/{id}/forget:
-    post:
-      operationId: forgetVolume
-      x-served-by: manager
-      summary: Give up the data of a volume on one node
-      description: Serves `swarm volume forget`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: node, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
-      responses:
-        "200": {description: "The slots of that copy start on an empty volume."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/volumes/{id}/adopt:
-    post:
-      operationId: adoptVolume
-      x-served-by: manager
-      summary: Declare which node has the data of a volume
-      description: Serves `swarm volume adopt`.
-      parameters:
-        - {name: id, in: path, required: true, description: The name of the volume., schema: {type: string}}
-        - {name: node, in: query, description: "The node that has the data.", schema: {type: string}}
-        - {name: from, in: query, description: "The node of the copy, if several nodes have the volume.", schema: {type: string}}
-        - {name: slot, in: query, description: "Binds only this slot, such as `db.2`, and ignores `from`.", schema: {type: string}}
-      responses:
-        "200": {description: "The slots run on that node."}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/services/{id}/promote:
-    post:
-      operationId: promoteCanary
-      x-served-by: manager
-      summary: Start the rolling update of a service to its canary
-      description: Serves `swarm service promote`. All canary tasks must run.
-      parameters:
-        - {name: id, in: path, required: true, description: The id or name of the service., schema: {type: string}}
-        - {name: version, in: query, description: Fails the request if the spec has changed since this version., schema: {type: integer}}
-      responses:
-        "200": {description: The update has started.}
-        "400": {$ref: "#/components/responses/Error"}
-        "404": {$ref: "#/components/responses/Error"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/routes:
-    get:
-      operationId: listRoutes
-      x-served-by: manager
-      summary: List the routes of the reverse proxy with their certificates and problems
-      description: Serves `swarm route ls` and `swarm route ca`. The response has no keys.
-      responses:
-        "200":
-          description: The routes, sorted by host.
+        '200':
           content:
             application/json:
               schema:
-                type: object
-                required: [Enabled, CACert, Routes]
-                properties:
-                  Enabled: {type: boolean, description: Whether the proxy is on. Otherwise there are no routes.}
-                  CACert: {type: string, description: The PEM root of the cluster's CA for routes. Empty until the proxy has been on.}
-                  Routes:
-                    type: array
-                    items: {$ref: "#/components/schemas/RouteStatus"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/networks/diagnose:
-    get:
-      operationId: diagnoseNetworks
+                $ref: '#/components/schemas/VolumeMoveStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start to move a volume and its tasks to another node
+      x-right: cluster
       x-served-by: manager
-      summary: Compare the observed and the desired network state of each node
-      description: Serves `swarm network diagnose`. A node that does not respond within 14 s has an entry with an `Error`.
-      parameters:
-        - name: network
-          in: query
-          description: The name, the id or an id prefix of one network. The default is all networks.
-          schema: {type: string}
+  /swarm/watch:
+    get:
+      description: Only the API port serves it. The messages are `WatchRequest` and `WatchMessage`. Changes arrive once a second, or later if they exceed 16 KB/s or are costly to compute. An invalid request closes the socket with code 1008. The socket also closes when the rights of the client change, when the manager loses the quorum, and when the client does not read for 30 s.
+      operationId: watchSummaries
+      parameters: []
       responses:
-        "200":
-          description: One entry for each node, sorted by host name.
+        '101':
           content:
             application/json:
               schema:
-                type: array
-                items: {$ref: "#/components/schemas/NodeDiagnosis"}
-        "400":
-          $ref: "#/components/responses/Error"
-          description: Several networks match.
-        "404":
-          $ref: "#/components/responses/Error"
-          description: No network matches.
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/backup:
-    post:
-      operationId: backup
+                anyOf:
+                - $ref: '#/components/schemas/WatchRequest'
+                - $ref: '#/components/schemas/WatchMessage'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Follow up to 12 summaries on a WebSocket
+      x-right: read
       x-served-by: manager
-      summary: Stream a consistent copy of the cluster's state
-      description: |
-        The stream contains all secrets and the root key in clear text; `swarm backup` compresses and encrypts it. The request changes
-        nothing. Its method is `POST`, so that a proxy which allows only `GET` rejects it. The stream blocks no write, and slows to
-        16 MB/s while the cluster commits writes.
-      responses:
-        "200":
-          description: The backup. A stream without its last line is incomplete.
-          content:
-            application/octet-stream:
-              schema: {$ref: "#/components/schemas/BackupStream"}
-        "500": {$ref: "#/components/responses/NoLeader"}
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/backup/saved:
-    post:
-      operationId: recordBackup
-      x-served-by: manager
-      summary: Record the present time as the time of the last backup
-      description: A client calls it after it has stored a backup. The metrics show the time.
-      responses:
-        "200":
-          description: The time is stored. The body is empty.
-        "500":
-          $ref: "#/components/responses/Error"
-          description: The cluster has no leader, or the write failed. The message says if the write may still be stored.
-        "503": {$ref: "#/components/responses/NoManager"}
-  /swarm/restore:
-    post:
-      operationId: restore
-      x-served-by: agent
-      summary: Start the cluster of a backup, with this host as its only manager
-      description: |
-        The host must not be in a swarm. The agent reads the whole body first, so a broken upload changes nothing. The response comes
-        when the manager is ready. An empty parameter has its default.
-      parameters:
-        - name: ListenAddr
-          in: query
-          description: The address or interface to listen on, with an optional port.
-          schema: {type: string, default: "0.0.0.0:2377"}
-        - name: AdvertiseAddr
-          in: query
-          description: The address, interface or host name that other nodes connect to, with an optional port. The default is detected.
-          schema: {type: string}
-        - name: DataPathAddr
-          in: query
-          description: The address or interface for VXLAN. The default is the advertised address.
-          schema: {type: string}
-        - name: Availability
-          in: query
-          description: The availability of this node.
-          schema:
-            type: string
-            enum: [active, pause, drain]
-            default: active
-      requestBody:
-        required: true
-        description: The stream of `POST /swarm/backup`, not the encrypted file of `swarm backup`.
-        content:
-          application/octet-stream:
-            schema: {$ref: "#/components/schemas/BackupStream"}
-      responses:
-        "200":
-          description: The id of this node.
-          content:
-            application/json:
-              schema: {$ref: "#/components/schemas/Id"}
-        "400":
-          $ref: "#/components/responses/Error"
-          description: The body is not a backup, a newer version wrote it, or a parameter is invalid.
-        "413":
-          $ref: "#/components/responses/Error"
-          description: The body is larger than 16 GiB.
-        "500":
-          $ref: "#/components/responses/Error"
-          description: The manager did not start with this backup, or the agent could not save its state.
-        "503":
-          $ref: "#/components/responses/Error"
-          description: This host or its dockerd is already in a swarm, or the operation was interrupted.
-  /swarm/reconnect:
-    post:
-      operationId: reconnect
-      x-served-by: agent
-      summary: Change the addresses of this node, or the manager that it contacts
-      description: Serves `swarm reconnect`. The node keeps its id and its tasks. An error changes nothing.
-      requestBody:
-        required: true
-        content:
-          application/json:
-            schema: {$ref: "#/components/schemas/ReconnectRequest"}
-      responses:
-        "200":
-          description: The addresses are stored, and the node connects in the background. The body is empty.
-        "400":
-          $ref: "#/components/responses/Error"
-          description: The body or an address is invalid.
-        "413":
-          $ref: "#/components/responses/Error"
-          description: The body is larger than 4 MiB.
-        "500":
-          $ref: "#/components/responses/Error"
-          description: The agent could not save its state.
-        "503":
-          $ref: "#/components/responses/Error"
-          description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address.
-  /swarm/renew-expired:
-    post:
-      operationId: renewExpired
-      x-served-by: manager
-      summary: Let nodes renew their expired certificates through this manager for one hour
-      description: |
-        Serves `swarm ca --renew-expired`. The request needs no leader. A node gets a certificate only if the cluster still lists it with
-        the key of the expired one. A restart of the manager ends the hour.
-      responses:
-        "200":
-          description: The hour has begun. The body is empty.
-        "503": {$ref: "#/components/responses/NoManager"}
 components:
   responses:
     Error:
-      description: The request failed.
       content:
         application/json:
           schema:
-            type: object
-            required: [message]
             properties:
-              message: {type: string, description: The cause of the failure.}
-    NoLeader:
-      $ref: "#/components/responses/Error"
-      description: The cluster has no leader, or the manager did not complete the request.
-    NoManager:
-      $ref: "#/components/responses/Error"
-      description: This node is not a manager, or its manager is locked or not ready.
+              message:
+                type: string
+            required:
+            - message
+            type: object
+      description: The request has failed.
   schemas:
-    MetricFigures:
-      type: object
-      description: The amounts are per replica, in cores, bytes or requests per second.
+    AuditRecord:
+      description: One write, exec, copy or login. It has no data of a secret or a config, and no value of an environment variable.
       properties:
-        Metric: {enum: [cpu, memory, requests]}
-        Usage: {type: [number, "null"]}
-        Target: {type: number}
-    Rebalance:
+        Action:
+          description: For example `service.update`, `task.exec` or `login`.
+          type: string
+        Address:
+          description: The client's IP address, its uid on a local socket, or its task.
+          type: string
+        Detail:
+          description: What changed, or why the request was refused.
+          type: string
+        Object:
+          description: The name of the object.
+          type: string
+        Sequence:
+          description: Increases by one with each record of the cluster. Zero until the record is stored.
+          minimum: 0
+          type: integer
+        Stack:
+          description: Empty if the object belongs to no stack.
+          type: string
+        Time:
+          format: date-time
+          type: string
+        User:
+          description: A user, `service:NAME` for a service account, `(local)` for the sockets of an agent, `(local-ui)` for their login links, or `(unknown)`.
+          type: string
+        Verdict:
+          enum:
+          - allowed
+          - denied
+          type: string
+      required:
+      - Time
+      - User
+      - Address
+      - Action
+      - Object
+      - Stack
+      - Verdict
+      - Detail
       type: object
+    AutoscaleStatus:
+      description: The response of `GET /swarm/services/{id}/autoscale`.
+      properties:
+        Decisions:
+          description: Oldest first.
+          items:
+            $ref: '#/components/schemas/ScalingDecision'
+          type: array
+        Max:
+          minimum: 0
+          type: integer
+        Message:
+          type: string
+        Metrics:
+          description: Per replica, in cores, bytes, or requests per second.
+          items:
+            $ref: '#/components/schemas/MetricFigures'
+          type: array
+        Min:
+          minimum: 0
+          type: integer
+        Obstacle:
+          enum:
+          - max
+          - quota
+          - capacity
+          - no-metric
+          - null
+          type:
+          - string
+          - 'null'
+        Paused:
+          type: boolean
+        Replicas:
+          minimum: 0
+          type: integer
+      required:
+      - Min
+      - Max
+      - Replicas
+      - Paused
+      - Metrics
+      - Obstacle
+      - Message
+      - Decisions
+      type: object
+    BackupHeader:
+      description: The origin of a backup, and the number of its objects by kind.
+      properties:
+        ClusterID:
+          type: string
+        Configs:
+          minimum: 0
+          type: integer
+        CreatedAt:
+          format: date-time
+          type: string
+        Format:
+          description: The layout of the stream. This release writes 1.
+          minimum: 0
+          type: integer
+        Index:
+          description: The backup contains the Raft log up to this index.
+          minimum: 0
+          type: integer
+        Networks:
+          minimum: 0
+          type: integer
+        Nodes:
+          minimum: 0
+          type: integer
+        Secrets:
+          minimum: 0
+          type: integer
+        Services:
+          minimum: 0
+          type: integer
+        Tasks:
+          minimum: 0
+          type: integer
+        Version:
+          description: The version of the manager that wrote the backup.
+          type: string
+      required:
+      - Format
+      - Version
+      - CreatedAt
+      - ClusterID
+      - Index
+      - Nodes
+      - Services
+      - Tasks
+      - Networks
+      - Secrets
+      - Configs
+      type: object
+    BuildEvent:
+      description: A complete response ends with `Built` or `Error`.
+      oneOf:
+      - additionalProperties: false
+        description: Whole lines of the builder's output. An empty text keeps the connection open.
+        properties:
+          Log:
+            type: string
+        required:
+        - Log
+        type: object
+      - additionalProperties: false
+        properties:
+          Warning:
+            type: string
+        required:
+        - Warning
+        type: object
+      - additionalProperties: false
+        properties:
+          Error:
+            type: string
+        required:
+        - Error
+        type: object
+      - additionalProperties: false
+        properties:
+          Built:
+            $ref: '#/components/schemas/BuiltImage'
+        required:
+        - Built
+        type: object
+    BuildLogin:
+      description: The credentials for the registry of a base image.
+      properties:
+        Secret:
+          contentEncoding: base64
+          type: string
+        Username:
+          description: Empty if the secret is an identity token.
+          type: string
+      type: object
+    BuildRequest:
+      description: An empty text selects the engine's default.
+      properties:
+        Args:
+          additionalProperties:
+            type: string
+          type: object
+        CacheFrom:
+          items:
+            type: string
+          type: array
+        Dockerfile:
+          description: A path in the archive.
+          type: string
+        ExtraHosts:
+          description: Each is `NAME:IP`.
+          items:
+            type: string
+          type: array
+        Labels:
+          additionalProperties:
+            type: string
+          type: object
+        Logins:
+          additionalProperties:
+            $ref: '#/components/schemas/BuildLogin'
+          description: By the domain in the name of an image.
+          type: object
+        Network:
+          type: string
+        NoCache:
+          type: boolean
+        Platform:
+          type: string
+        Pull:
+          type: boolean
+        Secrets:
+          additionalProperties:
+            contentEncoding: base64
+            type: string
+          description: By the id in `RUN --mount=type=secret`.
+          type: object
+        Target:
+          type: string
+      type: object
+    BuiltImage:
+      properties:
+        Digest:
+          description: The digest of the config, by which the nodes fetch the image from each other.
+          type: string
+        Platform:
+          $ref: '#/components/schemas/Platform'
+      required:
+      - Digest
+      - Platform
+      type: object
+    CanaryGroup:
+      description: The old or the new tasks of a service with a canary.
+      properties:
+        Desired:
+          description: The desired number of tasks.
+          minimum: 0
+          type: integer
+        FailedRequests:
+          description: The failed connections and the responses with a status from 500 to 599.
+          minimum: 0
+          type: integer
+        Image:
+          description: The image of these tasks.
+          type: string
+        Requests:
+          description: The requests that the proxies have reported during the canary.
+          minimum: 0
+          type: integer
+        Running:
+          minimum: 0
+          type: integer
+      required:
+      - Image
+      - Running
+      - Desired
+      - Requests
+      - FailedRequests
+      type: object
+    CanaryStatus:
+      description: A canary that waits for its promotion.
+      properties:
+        Canary:
+          $ref: '#/components/schemas/CanaryGroup'
+        IsAutomatic:
+          description: Whether the leader promotes the canary without a client.
+          type: boolean
+        Message:
+          description: Says what the canary waits for.
+          type: string
+        PromotesAt:
+          description: The earliest time of an automatic promotion.
+          format: date-time
+          type:
+          - string
+          - 'null'
+        SharePercent:
+          description: The share of the proxy's requests that the canary tasks get. `null` without a route.
+          maximum: 255
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        Stable:
+          $ref: '#/components/schemas/CanaryGroup'
+        Tasks:
+          description: The canary tasks, including those that have ended.
+          items:
+            type: string
+          type: array
+      required:
+      - Stable
+      - Canary
+      - SharePercent
+      - PromotesAt
+      - Tasks
+      - IsAutomatic
+      - Message
+      type: object
+    Capacity:
+      properties:
+        Reserved:
+          minimum: 0
+          type: integer
+        Total:
+          minimum: 0
+          type: integer
+        Used:
+          description: By the whole host, including processes outside of tasks.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - Total
+      - Reserved
+      - Used
+      type: object
+    CertificateStatus:
+      description: The certificate that the proxies serve for one name.
+      properties:
+        ExpiresAt:
+          format: date-time
+          type: string
+        Name:
+          type: string
+        Secret:
+          description: The name of the secret, if that is the source.
+          type: string
+        Source:
+          enum:
+          - secret
+          - acme
+          - cluster-ca
+          type: string
+      required:
+      - Name
+      - Source
+      - Secret
+      - ExpiresAt
+      type: object
+    ClusterMap:
+      properties:
+        Letters:
+          description: 'One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change, `d` drained or paused, `o` settled.'
+          type: string
+        Names:
+          description: The names of these nodes.
+          items:
+            type: string
+          type: array
+        Rows:
+          items:
+            $ref: '#/components/schemas/MapNode'
+          type: array
+        Total:
+          description: The number of matching rows on all pages.
+          minimum: 0
+          type: integer
+        Unplaced:
+          $ref: '#/components/schemas/MapTasks'
+          description: The tasks without a node.
+      required:
+      - Total
+      - Rows
+      - Letters
+      - Names
+      - Unplaced
+      type: object
+    ConvertRequest:
+      description: A stack file, and everything that it may read.
+      properties:
+        Files:
+          additionalProperties:
+            contentEncoding: base64
+            type: string
+          description: The contents of other files, by their path relative to the stack file.
+          type: object
+        Text:
+          type: string
+        Variables:
+          additionalProperties:
+            type: string
+          type: object
+      type: object
+    ConvertResponse:
+      properties:
+        Diagnostics:
+          items:
+            $ref: '#/components/schemas/Diagnostic'
+          type: array
+        Source:
+          anyOf:
+          - $ref: '#/components/schemas/StackSource'
+          - type: 'null'
+          description: The `DeployRequest::source`. `null` if the text holds the value of a secret.
+        Stack:
+          anyOf:
+          - $ref: '#/components/schemas/StackSpec'
+          - type: 'null'
+          description: '`null` if a diagnostic is an error.'
+      required:
+      - Stack
+      - Source
+      - Diagnostics
+      type: object
+    Credential:
+      description: Describes a credential without revealing it.
+      properties:
+        CreatedAt:
+          format: date-time
+          type: string
+        ExpiresAt:
+          format: date-time
+          type: string
+        ID:
+          type: string
+        Kind:
+          enum:
+          - certificate
+          - token
+          type: string
+      required:
+      - ID
+      - Kind
+      - CreatedAt
+      - ExpiresAt
+      type: object
+    CredentialRequest:
+      description: The body of `POST /swarm/users/{id}/rotate`.
+      properties:
+        Expiry:
+          description: The validity in nanoseconds. Zero stands for 90 days.
+          format: int64
+          type: integer
+        Keep:
+          description: Whether the earlier credentials of the user stay valid.
+          type: boolean
+        Kind:
+          enum:
+          - certificate
+          - token
+          type: string
+      type: object
+    DefaultLimits:
+      description: The limits of a task whose service sets none. `null` stands for the built-in default.
+      properties:
+        MemoryBytes:
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        NanoCPUs:
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        Pids:
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - NanoCPUs
+      - MemoryBytes
+      - Pids
+      type: object
+    Dependency:
+      description: An entry of `depends_on`.
+      properties:
+        Condition:
+          enum:
+          - service_started
+          - service_healthy
+          - service_completed_successfully
+          type: string
+        Optional:
+          description: 'Whether the deployment continues after a failure of that service, as with `required: false`.'
+          type: boolean
+        Service:
+          description: The full name of a service of the same stack.
+          type: string
+      required:
+      - Service
+      - Condition
+      - Optional
+      type: object
+    DeployRequest:
+      description: The body of a plan and of a deployment.
+      properties:
+        Base:
+          description: The `StackPlan::base`(super::StackPlan::base) of a plan. The manager refuses the deployment if the stack has changed since.
+          type:
+          - string
+          - 'null'
+        Prune:
+          description: Whether the services that `stack` lacks are removed.
+          type: boolean
+        RegistryAuth:
+          additionalProperties:
+            type: string
+          description: A value of `X-Registry-Auth` by the name of a service.
+          type: object
+        Rollback:
+          enum:
+          - service
+          - stack
+          type: string
+        Source:
+          anyOf:
+          - $ref: '#/components/schemas/StackSource'
+          - type: 'null'
+          description: The stack file for the editor of the web UI.
+        Stack:
+          $ref: '#/components/schemas/StackSpec'
+        TimeoutSeconds:
+          description: The deployment fails after this many seconds without progress. Zero selects the default.
+          minimum: 0
+          type: integer
+      type: object
+    DeployStarted:
+      description: The response to an accepted deployment or rollback of a stack.
+      properties:
+        Changes:
+          items:
+            $ref: '#/components/schemas/ObjectChange'
+          type: array
+        Number:
+          description: The `Deployment::number`.
+          minimum: 0
+          type: integer
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - Number
+      - Changes
+      - Warnings
+      type: object
+    Deployment:
+      properties:
+        Message:
+          description: Explains a failure, or what the whole deployment waits for.
+          type: string
+        Number:
+          description: Rises with each deployment, also with one that makes no revision.
+          minimum: 0
+          type: integer
+        Outcome:
+          enum:
+          - deploying
+          - rolling back
+          - succeeded
+          - failed
+          - rolled back
+          - superseded
+          type: string
+        Revision:
+          minimum: 0
+          type: integer
+        Services:
+          items:
+            $ref: '#/components/schemas/ServiceProgress'
+          type: array
+      required:
+      - Number
+      - Revision
+      - Outcome
+      - Message
+      - Services
+      type: object
+    DeviceStatus:
+      description: An entry of `GET /swarm/nodes/{id}/devices`.
+      properties:
+        Missing:
+          description: Whether the device has vanished from the node since the task got it.
+          type: boolean
+        Names:
+          items:
+            type: string
+          type: array
+        Task:
+          description: The full name of the task that holds the device. Empty if it is free.
+          type: string
+      required:
+      - Names
+      - Task
+      - Missing
+      type: object
+    DiagnosedEntries:
+      description: The entries of one kind.
+      properties:
+        Actual:
+          minimum: 0
+          type: integer
+        Desired:
+          minimum: 0
+          type: integer
+        Missing:
+          description: The first few desired entries that are absent or different.
+          items:
+            type: string
+          type: array
+        Unexpected:
+          description: The first few observed entries that are undesired or different.
+          items:
+            type: string
+          type: array
+      required:
+      - Desired
+      - Actual
+      - Missing
+      - Unexpected
+      type: object
+    Diagnostic:
+      description: An error or a warning about a stack file.
+      properties:
+        IsError:
+          type: boolean
+        Line:
+          description: Counts from 1.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        Message:
+          type: string
+      required:
+      - Message
+      - IsError
+      - Line
+      type: object
+    Disk:
+      description: The file system of an engine, in bytes.
+      properties:
+        Total:
+          minimum: 0
+          type: integer
+        Used:
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Used
+      type: object
+    DrainMove:
+      properties:
+        Detail:
+          description: The likely new node, or why the task waits.
+          type: string
+        Outcome:
+          description: A task of a global service stops. A task that fits on no other node waits.
+          enum:
+          - moves
+          - stops
+          - waits
+          type: string
+        Task:
+          type: string
+      required:
+      - Task
+      - Outcome
+      - Detail
+      type: object
+    DrainPreview:
+      properties:
+        Rows:
+          items:
+            $ref: '#/components/schemas/DrainMove'
+          type: array
+        Total:
+          description: The number of matching rows on all pages.
+          minimum: 0
+          type: integer
+        Warnings:
+          description: The data that the tasks of all pages leave behind. The managers do not know the anonymous volumes that an image declares.
+          items:
+            type: string
+          type: array
+      required:
+      - Total
+      - Rows
+      - Warnings
+      type: object
+    EventRow:
+      properties:
+        Action:
+          type: string
+        Detail:
+          description: For example "replicas 2 → 3". May be empty.
+          type: string
+        Object:
+          $ref: '#/components/schemas/Reference'
+        Time:
+          format: date-time
+          type: string
+      required:
+      - Time
+      - Object
+      - Action
+      - Detail
+      type: object
+    FieldChange:
+      properties:
+        New:
+          description: '`null` if the field is removed.'
+          type:
+          - string
+          - 'null'
+        Old:
+          description: A string as it is, or any other value as JSON. `null` if the field is added.
+          type:
+          - string
+          - 'null'
+        Path:
+          description: The keys that lead to the field, joined by dots.
+          type: string
+      required:
+      - Path
+      - Old
+      - New
+      type: object
+    Finding:
+      description: The result of one check.
+      properties:
+        Advice:
+          description: The action that the operator should take. Empty if the check passed.
+          type: string
+        Check:
+          description: A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
+          type: string
+        Hostname:
+          description: Empty for the whole cluster.
+          type: string
+        Key:
+          description: The key of the problem in the web UI and in the metrics. Only the leader sets it, like the start of the problem.
+          type: string
+        Message:
+          description: What the check observed.
+          type: string
+        NodeID:
+          description: '`null` for the whole cluster, and for a host outside a swarm.'
+          type:
+          - string
+          - 'null'
+        Severity:
+          description: With `warning` the cluster works, but a failure is near or a feature is unavailable.
+          enum:
+          - ok
+          - warning
+          - error
+          type: string
+        Since:
+          format: date-time
+          type:
+          - string
+          - 'null'
+      required:
+      - Severity
+      - NodeID
+      - Hostname
+      - Check
+      - Message
+      - Advice
+      type: object
+    Grant:
+      description: One exception from admission.
+      properties:
+        Kind:
+          description: A flag of `swarm stack grant`.
+          enum:
+          - network
+          - secret
+          - config
+          - volume
+          - bind
+          - host
+          - forwardauth
+          - middleware
+          - port
+          - host-port
+          - registry
+          - image
+          - capability
+          - sysctl
+          - log-driver
+          - dns
+          - generic-resource
+          - label
+          - api
+          - field
+          - host-option
+          - global
+          - managers
+          - host-access
+          type: string
+        Value:
+          description: Empty for a kind without a value.
+          type: string
+      required:
+      - Kind
+      type: object
+    Health:
+      description: From the worst to the best.
+      oneOf:
+      - enum:
+        - down
+        - degraded
+        - updating
+        - starting
+        - healthy
+        - suspended
+        - complete
+        - stopped
+        type: string
+      - const: scheduled
+        description: A job that waits for its next run.
+        type: string
+    ImportedVolume:
+      properties:
+        Node:
+          description: The host name.
+          type: string
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - Node
+      - Warnings
+      type: object
+    IssuedCredential:
+      description: A new credential. The API shows it once, and stores only its digest.
+      properties:
+        Addresses:
+          description: The `host:port` of each way to the API port, the preferred one first.
+          items:
+            type: string
+          type: array
+        CACertificate:
+          description: The root that verifies the API port, PEM.
+          type: string
+        Certificate:
+          description: PEM. Empty for a token.
+          type: string
+        ExpiresAt:
+          format: date-time
+          type: string
+        Key:
+          description: PEM. Empty for a token.
+          type: string
+        Token:
+          description: 'The value for `Authorization: Bearer`. Empty for a certificate.'
+          type: string
+        User:
+          $ref: '#/components/schemas/User'
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - User
+      - ExpiresAt
+      - Addresses
+      - CACertificate
+      - Certificate
+      - Key
+      - Token
+      - Warnings
+      type: object
+    IssuedSession:
+      description: A request needs both secrets.
+      properties:
+        Cookie:
+          type: string
+        ExpiresAt:
+          format: date-time
+          type: string
+        Key:
+          type: string
+      required:
+      - Key
+      - Cookie
+      - ExpiresAt
+      type: object
+    Kind:
+      enum:
+      - stack
+      - service
+      - node
+      - route
+      - network
+      - secret
+      - config
+      - volume
+      - user
+      - task
+      type: string
+    LineStream:
+      oneOf:
+      - enum:
+        - stdout
+        - stderr
+        type: string
+      - const: system
+        description: A notice of the manager.
+        type: string
+    LogLine:
+      description: The names come from the state, so neither a container nor its node can write the line of another task. A notice has empty names.
+      properties:
+        Node:
+          type: string
+        Stream:
+          $ref: '#/components/schemas/LineStream'
+          description: '`system` is a notice of the manager, for example about a node that does not respond.'
+        Task:
+          type: string
+        TaskID:
+          type: string
+        Text:
+          type: string
+        Time:
+          description: RFC 3339 with nine decimals.
+          format: date-time
+          type: string
+      required:
+      - Time
+      - TaskID
+      - Task
+      - Node
+      - Stream
+      - Text
+      type: object
+    LoginLink:
+      description: Logs one browser in. The API shows it once, and stores only its digest.
+      properties:
+        ExpiresAt:
+          format: date-time
+          type: string
+        Fingerprint:
+          description: The SHA-256 of the certificate of the API port, in hexadecimal.
+          type: string
+        URLs:
+          description: The same code at each address, the preferred one first.
+          items:
+            type: string
+          type: array
+        User:
+          description: The name of the session in the audit log.
+          type: string
+        UsesProxy:
+          description: Whether the first URL leads to the proxy, which has its own certificates.
+          type: boolean
+      required:
+      - URLs
+      - ExpiresAt
+      - User
+      - UsesProxy
+      - Fingerprint
+      type: object
+    LoginLinkRequest:
+      description: The body of `POST /swarm/login-links`.
+      properties:
+        User:
+          description: Empty for the client itself.
+          type: string
+      type: object
+    ManagerCounts:
+      properties:
+        Reachable:
+          minimum: 0
+          type: integer
+        Total:
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Reachable
+      type: object
+    ManagerLink:
+      properties:
+        Name:
+          type: string
+        URL:
+          type: string
+      required:
+      - Name
+      - URL
+      type: object
+    MapNode:
+      properties:
+        Address:
+          description: Empty for a client that sees only some stacks, whose capacities are `null`.
+          type: string
+        Availability:
+          enum:
+          - active
+          - pause
+          - drain
+          type: string
+        CPU:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        ID:
+          type: string
+        Memory:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        More:
+          description: The number of further tasks.
+          minimum: 0
+          type: integer
+        Name:
+          type: string
+        Role:
+          $ref: '#/components/schemas/NodeRole'
+        Running:
+          minimum: 0
+          type: integer
+        State:
+          $ref: '#/components/schemas/NodeCondition'
+          description: '`unreachable` is a ready node whose manager does not respond.'
+        Tasks:
+          additionalProperties:
+            maxItems: 4
+            minItems: 4
+            prefixItems:
+            - type: string
+            - type: string
+            - $ref: '#/components/schemas/Phase'
+            - type: boolean
+            type: array
+          description: The name, the service, the phase, and whether the task is outdated.
+          type: object
+      required:
+      - ID
+      - Name
+      - Role
+      - State
+      - Availability
+      - Address
+      - Running
+      - CPU
+      - Memory
+      - Tasks
+      - More
+      type: object
+    MapTasks:
+      properties:
+        More:
+          description: The number of further tasks.
+          minimum: 0
+          type: integer
+        Tasks:
+          additionalProperties:
+            maxItems: 4
+            minItems: 4
+            prefixItems:
+            - type: string
+            - type: string
+            - $ref: '#/components/schemas/Phase'
+            - type: boolean
+            type: array
+          description: The name, the service, the phase, and whether the task is outdated.
+          type: object
+      required:
+      - Tasks
+      - More
+      type: object
+    MetricFigures:
+      description: Both amounts are per replica, in the unit of the metric.
+      properties:
+        Metric:
+          enum:
+          - cpu
+          - memory
+          - requests
+          type: string
+        Target:
+          format: double
+          type: number
+        Usage:
+          format: double
+          type:
+          - number
+          - 'null'
+      required:
+      - Metric
+      - Usage
+      - Target
+      type: object
+    MountRow:
+      properties:
+        ReadOnly:
+          type: boolean
+        Source:
+          type: string
+        Target:
+          type: string
+        Type:
+          enum:
+          - bind
+          - volume
+          - tmpfs
+          - npipe
+          - cluster
+          - image
+          type: string
+      required:
+      - Type
+      - Source
+      - Target
+      - ReadOnly
+      type: object
+    NetworkDiagnosis:
+      description: One network on one node.
+      properties:
+        Entries:
+          additionalProperties:
+            $ref: '#/components/schemas/DiagnosedEntries'
+          description: The entries by kind, such as `routes`.
+          type: object
+        Error:
+          description: The reason why the entries could not be read. Empty on success.
+          type: string
+        ID:
+          type:
+          - string
+          - 'null'
+        Name:
+          type: string
+      required:
+      - ID
+      - Name
+      - Error
+      - Entries
+      type: object
+    NodeCondition:
+      description: From the worst to the best.
+      enum:
+      - down
+      - unreachable
+      - disconnected
+      - unknown
+      - ready
+      type: string
+    NodeCounts:
+      properties:
+        Ready:
+          minimum: 0
+          type: integer
+        Total:
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Ready
+      type: object
+    NodeDetail:
+      properties:
+        Address:
+          description: Empty for a client that sees only some stacks, whose capacities are `null`.
+          type: string
+        Availability:
+          enum:
+          - active
+          - pause
+          - drain
+          type: string
+        CPU:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        CreatedAt:
+          format: date-time
+          type: string
+        Devices:
+          description: '`Task` is empty for a free device.'
+          items:
+            $ref: '#/components/schemas/DeviceStatus'
+          type: array
+        Disk:
+          anyOf:
+          - $ref: '#/components/schemas/Disk'
+          - type: 'null'
+          description: The file system of the engine.
+        EngineVersion:
+          type: string
+        ID:
+          type: string
+        Labels:
+          additionalProperties:
+            type: string
+          type: object
+        Memory:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        Name:
+          type: string
+        Platform:
+          type: string
+        Role:
+          $ref: '#/components/schemas/NodeRole'
+        Running:
+          minimum: 0
+          type: integer
+        State:
+          $ref: '#/components/schemas/NodeCondition'
+          description: '`unreachable` is a ready node whose manager does not respond.'
+      required:
+      - ID
+      - Name
+      - Role
+      - State
+      - Availability
+      - Address
+      - Running
+      - CPU
+      - Memory
+      - Labels
+      - Platform
+      - EngineVersion
+      - CreatedAt
+      - Disk
+      - Devices
+      type: object
+    NodeDiagnosis:
+      description: The kernel and DNS state of a node, as its agent observed it before any repair.
+      properties:
+        Error:
+          description: The reason why the node gave no diagnosis. Empty if it responded.
+          type: string
+        Findings:
+          description: Only for `swarm doctor`.
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        Hostname:
+          type: string
+        Networks:
+          description: The networks that the node needs.
+          items:
+            $ref: '#/components/schemas/NetworkDiagnosis'
+          type: array
+        NodeID:
+          type:
+          - string
+          - 'null'
+        PortHandovers:
+          additionalProperties:
+            enum:
+            - standby
+            - override
+            type: string
+          description: The handovers that the node has applied, by the name of the service.
+          type: object
+        Problems:
+          description: Messages for the operator about features or resources that the node lacks.
+          items:
+            type: string
+          type: array
+        Repaired:
+          description: The number of externally changed entries that the agent has repaired since it started.
+          minimum: 0
+          type: integer
+      required:
+      - NodeID
+      - Hostname
+      - Error
+      - Problems
+      - Repaired
+      - Networks
+      type: object
+    NodeRole:
+      enum:
+      - leader
+      - manager
+      - worker
+      type: string
+    NodeRow:
+      properties:
+        Address:
+          description: Empty for a client that sees only some stacks, whose capacities are `null`.
+          type: string
+        Availability:
+          enum:
+          - active
+          - pause
+          - drain
+          type: string
+        CPU:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        ID:
+          type: string
+        Memory:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        Name:
+          type: string
+        Role:
+          $ref: '#/components/schemas/NodeRole'
+        Running:
+          minimum: 0
+          type: integer
+        State:
+          $ref: '#/components/schemas/NodeCondition'
+          description: '`unreachable` is a ready node whose manager does not respond.'
+      required:
+      - ID
+      - Name
+      - Role
+      - State
+      - Availability
+      - Address
+      - Running
+      - CPU
+      - Memory
+      type: object
+    ObjectChange:
+      properties:
+        Action:
+          enum:
+          - create
+          - update
+          - remove
+          type: string
+        Effect:
+          description: Says what happens to the tasks and why, such as "replaces 3 tasks, because the image changes". May be empty.
+          type: string
+        Fields:
+          description: '`Old` is null for an added field, and `New` for a removed one.'
+          items:
+            $ref: '#/components/schemas/FieldChange'
+          type: array
+        ID:
+          description: Empty for an object that does not exist yet.
+          type: string
+        Kind:
+          enum:
+          - network
+          - secret
+          - config
+          - service
+          type: string
+        Name:
+          type: string
+      required:
+      - Kind
+      - Name
+      - ID
+      - Action
+      - Fields
+      - Effect
+      type: object
+    ObjectRow:
+      properties:
+        CreatedAt:
+          format: date-time
+          type: string
+        Driver:
+          type: string
+        Flags:
+          items:
+            type: string
+          type: array
+        ID:
+          type: string
+        Name:
+          type: string
+        Stack:
+          type: string
+        Subnets:
+          items:
+            type: string
+          type: array
+        UsedBy:
+          properties:
+            Rows:
+              items:
+                type: string
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        Versions:
+          anyOf:
+          - $ref: '#/components/schemas/PayloadUsage'
+          - type: 'null'
+      required:
+      - ID
+      - Name
+      - Stack
+      - CreatedAt
+      - UsedBy
+      type: object
+    Overview:
+      properties:
+        CPU:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        Managers:
+          anyOf:
+          - $ref: '#/components/schemas/ManagerCounts'
+          - type: 'null'
+          description: '`null` for a client that sees only some stacks, like `CPU` and `Memory`.'
+        Memory:
+          anyOf:
+          - $ref: '#/components/schemas/Capacity'
+          - type: 'null'
+        Nodes:
+          $ref: '#/components/schemas/NodeCounts'
+        Services:
+          $ref: '#/components/schemas/ServiceCounts'
+        Tasks:
+          $ref: '#/components/schemas/TaskCounts'
+        Updates:
+          description: The first ten services whose update or rollback is running.
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/ServiceRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+      required:
+      - Nodes
+      - Managers
+      - Services
+      - Tasks
+      - CPU
+      - Memory
+      - Updates
+      type: object
+    PayloadUsage:
+      description: The versions of a secret or config that services run.
+      properties:
+        Current:
+          description: The version that a new service gets.
+          minimum: 0
+          type: integer
+        ID:
+          type: string
+        Services:
+          additionalProperties:
+            items:
+              minimum: 0
+              type: integer
+            type: array
+          description: The versions by the name of a service, in ascending order. A service has several during an update.
+          type: object
+      required:
+      - ID
+      - Current
+      - Services
+      type: object
+    Phase:
+      description: From the worst to the best.
+      enum:
+      - failed
+      - lost
+      - waiting
+      - starting
+      - stopping
+      - running
+      - complete
+      - stopped
+      type: string
+    Platform:
+      description: An operating system and architecture, as the engine names them.
+      properties:
+        Architecture:
+          description: Such as `x86_64`; empty matches all.
+          type: string
+        OS:
+          description: Such as `linux`; empty matches all.
+          type: string
+      type: object
+    Problem:
+      properties:
+        Advice:
+          description: May be empty. Backticks enclose a command.
+          type: string
+        Cause:
+          type: string
+        Check:
+          description: The name of the check in `swarm doctor`.
+          type: string
+        Key:
+          description: 'Stays the same while the texts and the severity change: the check, and the id of the object.'
+          type: string
+        Object:
+          anyOf:
+          - $ref: '#/components/schemas/Reference'
+          - type: 'null'
+          description: '`null` for the whole cluster.'
+        Severity:
+          enum:
+          - ok
+          - warning
+          - error
+          type: string
+        Since:
+          description: The start, as far as the state records it. Otherwise the time at which this manager first listed the problem.
+          format: date-time
+          type: string
+        SuggestsRollback:
+          description: Whether a rollback of the service is a likely fix.
+          type: boolean
+        TaskID:
+          description: The task whose log explains the problem.
+          type:
+          - string
+          - 'null'
+        Title:
+          description: For example "shop_web runs 1 of 3 tasks".
+          type: string
+      required:
+      - Key
+      - Check
+      - Severity
+      - Since
+      - Title
+      - Cause
+      - Advice
+      - Object
+      - TaskID
+      - SuggestsRollback
+      type: object
+    QueryResult:
+      oneOf:
+      - additionalProperties: false
+        properties:
+          Value: true
+        required:
+        - Value
+        type: object
+      - additionalProperties: false
+        description: RFC 6902.
+        properties:
+          Patch: true
+        required:
+        - Patch
+        type: object
+      - additionalProperties: false
+        properties:
+          Error:
+            properties:
+              Message:
+                type: string
+              Status:
+                maximum: 65535
+                minimum: 0
+                type: integer
+            required:
+            - Status
+            - Message
+            type: object
+        required:
+        - Error
+        type: object
+    Rebalance:
+      description: The response of the endpoints under `/swarm/rebalance`.
       properties:
         Moves:
-          type: array
           items:
-            type: object
-            properties:
-              ServiceID: {type: string}
-              Service: {type: string}
-              Slot: {type: integer}
-              From: {type: string, description: A hostname.}
-              To: {type: string, description: A hostname.}
-              State: {type: string, enum: [waiting, moving, moved, failed, cancelled]}
-              Error: {type: string}
+            $ref: '#/components/schemas/TaskMove'
+          type: array
         Skipped:
-          type: array
-          description: The services that a plan leaves alone.
+          description: Only a plan lists them.
           items:
-            type: object
-            properties:
-              Service: {type: string}
-              Reason: {type: string}
-        Truncated: {type: boolean, description: Whether the plan has reached its size limit.}
-    CanaryGroup:
-      type: object
-      properties:
-        Image: {type: string, description: The image of these tasks.}
-        Running: {type: integer, description: The number of running tasks.}
-        Desired: {type: integer, description: The desired number of tasks.}
-        Requests: {type: integer, description: The requests that the proxies have sent to them during the canary.}
-        FailedRequests: {type: integer, description: The failed connections and the responses with a status from 500 to 599.}
-    Grant:
-      type: object
-      properties:
-        Kind: {type: string, description: A flag of `swarm stack grant`.}
-        Value: {type: string}
-    Amounts:
-      type: object
-      description: By replicas, cpu (billionths of a core), memory (bytes), ports, networks, secret-bytes and config-bytes.
-      additionalProperties: {type: integer}
-    DefaultLimits:
-      type: object
-      properties:
-        NanoCPUs: {type: [integer, "null"]}
-        MemoryBytes: {type: [integer, "null"]}
-        Pids: {type: [integer, "null"]}
-    StackPolicy:
-      type: object
-      properties:
-        ID: {type: string}
-        Version: {type: object, properties: {Index: {type: integer}}}
-        Name: {type: string}
-        Restricted: {type: boolean}
-        Grants: {type: array, items: {$ref: "#/components/schemas/Grant"}}
-        Quota: {$ref: "#/components/schemas/Amounts"}
-        DefaultLimits: {$ref: "#/components/schemas/DefaultLimits"}
-        Constraints: {type: array, items: {type: string}}
-    StackPolicyUpdate:
-      type: object
-      properties:
-        Grant: {type: array, items: {$ref: "#/components/schemas/Grant"}}
-        Revoke: {type: array, items: {$ref: "#/components/schemas/Grant"}}
-        Quota: {$ref: "#/components/schemas/Amounts"}
-        Unlimited: {type: array, items: {type: string}}
-        DefaultLimits: {$ref: "#/components/schemas/DefaultLimits"}
-        AddConstraints: {type: array, items: {type: string}}
-        RemoveConstraints: {type: array, items: {type: string}}
-    StackStatus:
-      type: object
-      properties:
-        Name: {type: string}
-        Services: {type: integer}
-        Usage: {$ref: "#/components/schemas/Amounts"}
-        Policy: {oneOf: [{$ref: "#/components/schemas/StackPolicy"}, {type: "null"}]}
-    StackSpec:
-      type: object
-      description: At most 2000 objects. Each has its full name and the label `com.docker.stack.namespace`.
-      properties:
-        Networks: {type: array, items: {type: object, description: The body of `POST /networks/create`.}}
-        Secrets: {type: array, items: {type: object, description: Docker's `SecretSpec`. Without `Data` it keeps the stored data.}}
-        Configs: {type: array, items: {type: object, description: Docker's `ConfigSpec`. Without `Data` it keeps the stored data.}}
-        Services:
+            $ref: '#/components/schemas/SkippedService'
           type: array
-          items:
-            type: object
-            properties:
-              Spec: {type: object, description: Docker's `ServiceSpec`. It refers to other objects by name.}
-              DependsOn:
-                type: array
-                items:
-                  type: object
-                  properties:
-                    Service: {type: string}
-                    Condition: {type: string, enum: [service_started, service_healthy, service_completed_successfully]}
-                    Optional: {type: boolean}
-    DeployRequest:
+        Truncated:
+          description: Whether the plan reached its limit, so that another rebalance may move more.
+          type: boolean
+      required:
+      - Moves
+      - Skipped
+      - Truncated
       type: object
+    Reference:
       properties:
-        Stack: {$ref: "#/components/schemas/StackSpec"}
-        Prune: {type: boolean}
-        Rollback: {type: string, enum: [service, stack]}
-        TimeoutSeconds: {type: integer, description: The longest time without progress. Zero selects the default.}
-        Base: {type: string, description: The `Base` of a plan. The manager refuses the request if the stack has changed since.}
-        RegistryAuth: {type: object, additionalProperties: {type: string}, description: A value of `X-Registry-Auth` by service.}
-        Source: {type: object, properties: {Text: {type: string}}, description: The stack file for the editor of the web UI.}
-    DeployStarted:
-      type: object
-      properties:
-        Number: {type: integer, description: The number of the deployment. A stack that was removed and deployed again repeats none.}
-        Changes: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
-        Warnings: {type: array, items: {type: string}}
-    Deployment:
-      type: object
-      properties:
-        Number: {type: integer}
-        Revision: {type: integer}
-        Outcome: {type: string, enum: [deploying, rolling back, succeeded, failed, rolled back, superseded]}
-        Message: {type: string}
-        Services:
-          type: array
-          items:
-            type: object
-            properties:
-              Name: {type: string}
-              ID: {type: string, description: Null until the service exists.}
-              Phase: {type: string, enum: [waiting, updating, canary, done, unchanged, failed, rolled back, skipped]}
-              Ready: {type: integer}
-              Desired: {type: integer}
-              Message: {type: string}
-              FailedTask: {type: string, description: The task whose log explains a failure. May be null.}
-    StackPlan:
-      type: object
-      properties:
-        Base: {type: string}
-        Changes: {type: array, items: {$ref: "#/components/schemas/ObjectChange"}}
-        Images: {type: object, additionalProperties: {type: string}}
-        Errors: {type: array, items: {type: string}, description: The reasons for which the manager would refuse the deployment.}
-        Warnings: {type: array, items: {type: string}}
-    ConvertRequest:
-      type: object
-      properties:
-        Text: {type: string}
-        Files: {type: object, additionalProperties: {type: string, format: byte}, description: By their path relative to the stack file.}
-        Variables: {type: object, additionalProperties: {type: string}}
-    ConvertResponse:
-      type: object
-      description: "`Stack` is null if a diagnostic is an error. `Line` counts from 1, and is null if it is unknown."
-      properties:
-        Stack: {$ref: "#/components/schemas/StackSpec"}
-        Source: {description: The `Source` for the deployment. It is null if the text holds the value of a secret.}
-        Diagnostics:
-          type: array
-          items: {type: object, properties: {Message: {type: string}, IsError: {type: boolean}, Line: {type: integer}}}
-    Revision:
-      type: object
-      properties:
-        Number: {type: integer, description: Counts from 1.}
-        CreatedAt: {type: string, format: date-time}
-        CreatedBy: {type: string, description: Empty if the managers made the revision.}
-        Outcome: {type: string, enum: [deploying, rolling back, succeeded, failed, rolled back, superseded]}
-        Description: {type: string}
-    ObjectChange:
-      type: object
-      properties:
-        Kind: {type: string, enum: [network, secret, config, service]}
-        Name: {type: string}
-        ID: {type: string}
-        Action: {type: string, enum: [create, update, remove]}
-        Fields:
-          type: array
-          description: "`Old` is null for an added field, and `New` for a removed one."
-          items: {type: object, properties: {Path: {type: string}, Old: {type: string}, New: {type: string}}}
-        Effect: {type: string, description: What happens to the tasks and why.}
-    StackCheck:
-      type: object
-      properties:
-        Services: {type: array, items: {type: object}}
-        Networks: {type: array, items: {type: object}}
-        Secrets: {type: array, items: {type: object}}
-        Configs: {type: array, items: {type: object}}
-    Violation:
-      type: object
-      properties:
-        Object: {type: string}
-        Field: {type: string}
-        Message: {type: string}
-        Grant: {oneOf: [{$ref: "#/components/schemas/Grant"}, {type: "null"}]}
-    AuditRecord:
-      type: object
-      properties:
-        Sequence: {type: integer, readOnly: true, description: Increases by one with each record of the cluster.}
-        Time: {type: string, format: date-time}
-        User: {type: string, description: "A user, `service:NAME`, `(local)` or `(unknown)`."}
-        Address: {type: string, description: "The client's IP address, its uid on a local socket, or its task."}
-        Action: {type: string, examples: [service.update, task.exec, login]}
-        Object: {type: string, description: The name of the object.}
-        Stack: {type: string, description: Empty for an object without a stack.}
-        Verdict: {type: string, enum: [allowed, denied]}
-        Detail: {type: string, maxLength: 512, description: "What changed, or why the request was refused."}
-    Id:
-      type: string
-      pattern: "^[0-9a-z]{25}$"
-    PayloadUsage:
-      type: object
-      required: [ID, Current, Services]
-      properties:
-        ID: {type: string}
-        Current: {type: integer, minimum: 1, description: The version that a new service gets.}
-        Services:
-          type: object
-          description: The versions in ascending order, by the name of a service.
-          additionalProperties: {type: array, items: {type: integer, minimum: 1}}
-    RouteStatus:
-      type: object
-      description: A route, or a service whose labels have problems and define no route.
-      required: [Name, Host, Service, HealthyTasks, DesiredTasks, Certificates, Problems]
-      properties:
-        Name: {type: string, description: The name in metrics and logs. Empty for a service without a route.}
-        Host: {type: string, description: "The host and the path, or the rule if it has other conditions."}
-        Service: {type: string, description: The name of the service that has the labels.}
-        HealthyTasks: {type: integer}
-        DesiredTasks: {type: integer}
-        Certificates:
-          type: array
-          description: The served certificate of each name. Empty for a route without TLS.
-          items:
-            type: object
-            required: [Name, Source, Secret, ExpiresAt]
-            properties:
-              Name: {type: string, description: Empty for the certificate of unknown names.}
-              Source: {type: string, enum: [secret, acme, cluster-ca]}
-              Secret: {type: string, description: The name of the secret if that is the source.}
-              ExpiresAt: {type: string, format: date-time}
-        Problems:
-          type: array
-          items: {$ref: "#/components/schemas/Finding"}
-    Finding:
-      type: object
-      description: The result of one check.
-      required: [Severity, NodeID, Hostname, Check, Message, Advice]
-      properties:
-        Severity:
+        ID:
+          description: The name, for a kind without ids.
           type: string
-          enum: [ok, warning, error]
-          description: With `warning` the cluster works, but a failure is near or a feature is unavailable.
-        NodeID:
-          description: Null for the whole cluster, and for a host outside a swarm.
-          oneOf:
-            - $ref: "#/components/schemas/Id"
-            - type: "null"
-        Hostname: {type: string, description: Empty for the whole cluster.}
-        Check: {type: string, description: A stable name for scripts. docs/guides/troubleshooting.md lists the names.}
-        Message: {type: string, description: What the check observed.}
-        Advice: {type: string, description: The action that the operator should take. Empty if the check passed.}
-      examples:
-        - Severity: ok
-          NodeID: null
-          Hostname: ""
-          Check: quorum
-          Message: 1 of 1 managers are reachable, and the quorum is 1
-          Advice: ""
-    NodeDiagnosis:
+        Kind:
+          $ref: '#/components/schemas/Kind'
+        Name:
+          type: string
+      required:
+      - Kind
+      - ID
+      - Name
       type: object
-      description: The kernel and DNS state of a node, as its agent observed it before any repair.
-      required: [NodeID, Hostname, Error, Problems, Repaired, Networks]
+    Revision:
+      description: An entry in the history of a stack or a service.
       properties:
-        NodeID: {$ref: "#/components/schemas/Id"}
-        Hostname: {type: string}
-        Error: {type: string, description: The reason why the node gave no diagnosis. Empty if it responded.}
-        Problems:
-          type: array
-          description: Messages about features or resources that the node lacks.
-          items: {type: string}
-        PortHandovers:
-          type: object
-          description: The cluster's labels `swarm.adopt.ports.SERVICE` that the node has applied, by the name of the service.
-          additionalProperties: {type: string, enum: [standby, override]}
-        Repaired:
-          type: integer
+        CreatedAt:
+          format: date-time
+          type: string
+        CreatedBy:
+          description: The client, as the audit log names it. Empty if the managers made the revision.
+          type: string
+        Description:
+          description: Summarizes the change, such as "rollback to 3".
+          type: string
+        Number:
+          description: Counts from 1.
           minimum: 0
-          description: The number of externally changed entries that the agent has repaired since it started.
-        Networks:
-          type: array
-          description: The networks that the node needs.
-          items: {$ref: "#/components/schemas/NetworkDiagnosis"}
-    NetworkDiagnosis:
+          type: integer
+        Outcome:
+          enum:
+          - deploying
+          - rolling back
+          - succeeded
+          - failed
+          - rolled back
+          - superseded
+          type: string
+      required:
+      - Number
+      - CreatedAt
+      - CreatedBy
+      - Outcome
+      - Description
       type: object
-      description: One network on one node.
-      required: [ID, Name, Error, Entries]
-      properties:
-        ID: {$ref: "#/components/schemas/Id"}
-        Name: {type: string}
-        Error: {type: string, description: The reason why the kernel's entries could not be read. Empty on success.}
-        Entries:
-          type: object
-          description: The entries by kind, such as `routes`, `neighbours`, `forwarding` or `names`.
-          additionalProperties: {$ref: "#/components/schemas/DiagnosedEntries"}
-    DiagnosedEntries:
-      type: object
-      description: The entries of one kind. They are consistent if both lists are empty.
-      required: [Desired, Actual, Missing, Unexpected]
-      properties:
-        Desired: {type: integer, minimum: 0, description: The number of desired entries.}
-        Actual: {type: integer, minimum: 0, description: The number of observed entries.}
-        Missing:
-          type: array
-          description: The first desired entries that are absent or different.
-          maxItems: 20
-          items: {type: string}
-        Unexpected:
-          type: array
-          description: The first observed entries that are undesired or different.
-          maxItems: 20
-          items: {type: string}
-    ReconnectRequest:
-      type: object
-      description: An absent or empty field keeps its value.
-      properties:
-        ListenAddr: {type: string, description: "The address or interface to listen on, with an optional port."}
-        AdvertiseAddr: {type: string, description: "The address, interface or host name that other nodes connect to, with an optional port."}
-        DataPathAddr: {type: string, description: The address or interface for VXLAN.}
-        RemoteAddrs:
-          type: array
-          description: The address of a manager, with the default port 2377. Only the first item counts.
-          items: {type: string}
-    BackupStream:
-      type: string
-      contentMediaType: application/octet-stream
-      description: |
-        Three parts: a `BackupHeader` as one line of JSON, the state in an internal binary format, and the bytes
-        `\nend of swarm backup\n`.
-    BackupHeader:
-      type: object
-      description: The origin of a backup, and the number of its objects by kind.
-      required: [Format, Version, CreatedAt, ClusterID, Index, Nodes, Services, Tasks, Networks, Secrets, Configs]
-      properties:
-        Format: {type: integer, description: The layout of the stream. This release writes 1.}
-        Version: {type: string, description: The version of the manager that wrote the backup.}
-        CreatedAt: {type: string, format: date-time}
-        ClusterID: {$ref: "#/components/schemas/Id"}
-        Index: {type: integer, minimum: 0, description: The backup contains the Raft log up to this index.}
-        Nodes: {type: integer, minimum: 0}
-        Services: {type: integer, minimum: 0}
-        Tasks: {type: integer, minimum: 0}
-        Networks: {type: integer, minimum: 0}
-        Secrets: {type: integer, minimum: 0}
-        Configs: {type: integer, minimum: 0}
     Rights:
-      type: object
-      description: Has either `Stacks` or `Cluster`.
+      description: A role and its scope. The default reaches no stack.
       properties:
-        Role: {type: string, enum: [viewer, operator, deployer, admin], default: viewer}
-        Stacks: {type: array, maxItems: 256, items: {type: string}}
-        Cluster: {type: boolean}
-        Allow: {type: array, items: {type: string, enum: [env, configs, logs]}}
-    User:
-      type: object
-      properties:
-        ID: {type: string}
-        Version: {type: object, properties: {Index: {type: integer}}}
-        CreatedAt: {type: string, format: date-time}
-        UpdatedAt: {type: string, format: date-time}
-        Name: {type: string}
-        Rights: {$ref: "#/components/schemas/Rights"}
-        Credentials:
-          type: array
+        Allow:
+          description: Some of `Right::OPTIONAL`.
           items:
+            enum:
+            - read
+            - env
+            - configs
+            - logs
+            - exec
+            - scale
+            - deploy
+            - audit
+            - users
+            - cluster
+            type: string
+          type: array
+          uniqueItems: true
+        Cluster:
+          description: Whether the role applies to all stacks, and to the objects without a stack.
+          type: boolean
+        Role:
+          enum:
+          - viewer
+          - operator
+          - deployer
+          - admin
+          type: string
+        Stacks:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+      required:
+      - Role
+      - Stacks
+      - Cluster
+      - Allow
+      type: object
+    RouteList:
+      properties:
+        CACert:
+          description: The root of the cluster's CA for routes, PEM. Empty until the proxy has been on.
+          type: string
+        Enabled:
+          description: While the proxy is off, there are no routes.
+          type: boolean
+        Routes:
+          items:
+            $ref: '#/components/schemas/RouteStatus'
+          type: array
+      required:
+      - Enabled
+      - CACert
+      - Routes
+      type: object
+    RoutePage:
+      properties:
+        CACert:
+          type: string
+        Enabled:
+          type: boolean
+        Rows:
+          items:
+            $ref: '#/components/schemas/RouteRow'
+          type: array
+        Total:
+          description: The number of matching rows on all pages.
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Rows
+      - Enabled
+      - CACert
+      type: object
+    RouteRow:
+      description: A route, or a service whose labels have problems and define no route.
+      properties:
+        Certificates:
+          description: Empty for a route without TLS.
+          items:
+            $ref: '#/components/schemas/CertificateStatus'
+          type: array
+        DesiredTasks:
+          minimum: 0
+          type: integer
+        HealthyTasks:
+          minimum: 0
+          type: integer
+        Host:
+          description: The host and the path, or the rule if it has other conditions.
+          type: string
+        Name:
+          description: The name in metrics and logs. Empty for a service without a route.
+          type: string
+        Problems:
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        Service:
+          description: The name of the service that has the labels.
+          type: string
+        URL:
+          type: string
+      required:
+      - Name
+      - Host
+      - Service
+      - HealthyTasks
+      - DesiredTasks
+      - Certificates
+      - Problems
+      - URL
+      type: object
+    RouteStatus:
+      description: A route, or a service whose labels have problems and define no route.
+      properties:
+        Certificates:
+          description: Empty for a route without TLS.
+          items:
+            $ref: '#/components/schemas/CertificateStatus'
+          type: array
+        DesiredTasks:
+          minimum: 0
+          type: integer
+        HealthyTasks:
+          minimum: 0
+          type: integer
+        Host:
+          description: The host and the path, or the rule if it has other conditions.
+          type: string
+        Name:
+          description: The name in metrics and logs. Empty for a service without a route.
+          type: string
+        Problems:
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        Service:
+          description: The name of the service that has the labels.
+          type: string
+      required:
+      - Name
+      - Host
+      - Service
+      - HealthyTasks
+      - DesiredTasks
+      - Certificates
+      - Problems
+      type: object
+    RunStatus:
+      description: A run, or the record of consecutive occurrences that were skipped for one reason.
+      properties:
+        EndedAt:
+          format: date-time
+          type:
+          - string
+          - 'null'
+        Message:
+          description: Says why the run has not succeeded. It contains no text from a node.
+          type: string
+        Number:
+          description: One more than the `JobIteration` of its tasks. `null` for skipped occurrences.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        ScheduledAt:
+          description: The occurrence, or the first skipped one. `null` if a client has started the run.
+          format: date-time
+          type:
+          - string
+          - 'null'
+        Skipped:
+          description: The number of skipped occurrences.
+          minimum: 0
+          type: integer
+        StartedAt:
+          format: date-time
+          type: string
+        State:
+          enum:
+          - running
+          - succeeded
+          - failed
+          - timed-out
+          - replaced
+          - skipped
+          type: string
+        Tasks:
+          description: Oldest first. Each attempt is a task.
+          items:
+            $ref: '#/components/schemas/RunTask'
+          type: array
+      required:
+      - Number
+      - State
+      - ScheduledAt
+      - StartedAt
+      - EndedAt
+      - Message
+      - Skipped
+      - Tasks
+      type: object
+    RunTask:
+      properties:
+        Error:
+          type: string
+        ExitCode:
+          description: '`null` unless the container has run and ended.'
+          format: int64
+          type:
+          - integer
+          - 'null'
+        ID:
+          type: string
+        NodeID:
+          type:
+          - string
+          - 'null'
+        State:
+          enum:
+          - new
+          - pending
+          - assigned
+          - accepted
+          - preparing
+          - ready
+          - starting
+          - running
+          - complete
+          - shutdown
+          - failed
+          - rejected
+          - remove
+          - orphaned
+          type: string
+      required:
+      - ID
+      - NodeID
+      - State
+      - ExitCode
+      - Error
+      type: object
+    ScalingDecision:
+      properties:
+        At:
+          format: date-time
+          type: string
+        Figures:
+          anyOf:
+          - $ref: '#/components/schemas/MetricFigures'
+          - type: 'null'
+          description: '`null` if the count was outside of its bounds.'
+        From:
+          minimum: 0
+          type: integer
+        Reason:
+          description: Includes the figures.
+          type: string
+        To:
+          minimum: 0
+          type: integer
+      required:
+      - At
+      - From
+      - To
+      - Reason
+      - Figures
+      type: object
+    ScheduleStatus:
+      description: The response to `GET /swarm/services/{id}/runs`.
+      properties:
+        LastSuccessAt:
+          format: date-time
+          type:
+          - string
+          - 'null'
+        NextRunAt:
+          format: date-time
+          type:
+          - string
+          - 'null'
+        Runs:
+          description: Newest first.
+          items:
+            $ref: '#/components/schemas/RunStatus'
+          type: array
+        Schedule:
+          description: Empty after the removal of the label.
+          type: string
+        Suspended:
+          type: boolean
+        Timezone:
+          type: string
+      required:
+      - Schedule
+      - Timezone
+      - Suspended
+      - NextRunAt
+      - LastSuccessAt
+      - Runs
+      type: object
+    ServiceCounts:
+      description: A service is healthy here unless it is down or degraded.
+      properties:
+        Healthy:
+          minimum: 0
+          type: integer
+        Total:
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Healthy
+      type: object
+    ServiceDetail:
+      properties:
+        Canary:
+          anyOf:
+          - $ref: '#/components/schemas/CanaryStatus'
+          - type: 'null'
+        Command:
+          items:
+            type: string
+          type: array
+        Configs:
+          items:
+            $ref: '#/components/schemas/Reference'
+          type: array
+        Constraints:
+          items:
+            type: string
+          type: array
+        Controller:
+          description: What decides the tasks, if the spec does not.
+          enum:
+          - scheduled
+          - autoscaled
+          - sidecar
+          - null
+          type:
+          - string
+          - 'null'
+        Desired:
+          minimum: 0
+          type: integer
+        Env:
+          description: Values are redacted without the right `env`.
+          items:
+            type: string
+          type: array
+        HasPreviousSpec:
+          type: boolean
+        Health:
+          $ref: '#/components/schemas/Health'
+        HostOptions:
+          description: For example `privileged=true`.
+          items:
+            type: string
+          type: array
+        ID:
+          type: string
+        Image:
+          description: Without its digest.
+          type: string
+        Labels:
+          additionalProperties:
+            type: string
+          type: object
+        Limits:
+          $ref: '#/components/schemas/Usage'
+          description: Per task. Zero stands for none.
+        Mode:
+          enum:
+          - replicated
+          - global
+          - replicated-job
+          - global-job
+          type: string
+        Mounts:
+          items:
+            $ref: '#/components/schemas/MountRow'
+          type: array
+        Name:
+          type: string
+        Networks:
+          items:
+            $ref: '#/components/schemas/Reference'
+          type: array
+        Ports:
+          description: As in `service ls`.
+          items:
+            type: string
+          type: array
+        Primary:
+          anyOf:
+          - $ref: '#/components/schemas/Reference'
+          - type: 'null'
+        Reservations:
+          $ref: '#/components/schemas/Usage'
+        Running:
+          description: A job counts its completed and its total tasks.
+          minimum: 0
+          type: integer
+        Schedule:
+          anyOf:
+          - $ref: '#/components/schemas/ScheduleStatus'
+          - type: 'null'
+          description: Each run has at most five tasks.
+        Secrets:
+          items:
+            $ref: '#/components/schemas/Reference'
+          type: array
+        Sidecars:
+          items:
+            $ref: '#/components/schemas/Reference'
+          type: array
+        Stack:
+          description: Empty outside of a stack.
+          type: string
+        Update:
+          anyOf:
+          - $ref: '#/components/schemas/UpdateProgress'
+          - type: 'null'
+          description: '`Done` counts the running tasks with the current spec.'
+        UpdatedAt:
+          format: date-time
+          type: string
+        UpdatedBy:
+          type: string
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+        Volumes:
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/VolumeUse'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+      required:
+      - ID
+      - Name
+      - Stack
+      - Image
+      - Mode
+      - Controller
+      - Health
+      - Running
+      - Desired
+      - Update
+      - Usage
+      - UpdatedAt
+      - UpdatedBy
+      - HasPreviousSpec
+      - Canary
+      - Schedule
+      - Primary
+      - Sidecars
+      - Volumes
+      - HostOptions
+      - Command
+      - Env
+      - Labels
+      - Constraints
+      - Ports
+      - Mounts
+      - Limits
+      - Reservations
+      - Networks
+      - Secrets
+      - Configs
+      type: object
+    ServiceProgress:
+      properties:
+        Desired:
+          minimum: 0
+          type: integer
+        FailedTask:
+          description: The task whose log explains the failure.
+          type:
+          - string
+          - 'null'
+        ID:
+          type:
+          - string
+          - 'null'
+        Message:
+          description: Says what the service waits for, or why it failed.
+          type: string
+        Name:
+          type: string
+        Phase:
+          enum:
+          - waiting
+          - updating
+          - canary
+          - done
+          - unchanged
+          - failed
+          - rolled back
+          - skipped
+          type: string
+        Ready:
+          description: The running tasks of the new spec, or the completed tasks of a job.
+          minimum: 0
+          type: integer
+      required:
+      - Name
+      - ID
+      - Phase
+      - Ready
+      - Desired
+      - Message
+      - FailedTask
+      type: object
+    ServiceRow:
+      properties:
+        Controller:
+          description: What decides the tasks, if the spec does not.
+          enum:
+          - scheduled
+          - autoscaled
+          - sidecar
+          - null
+          type:
+          - string
+          - 'null'
+        Desired:
+          minimum: 0
+          type: integer
+        Health:
+          $ref: '#/components/schemas/Health'
+        ID:
+          type: string
+        Image:
+          description: Without its digest.
+          type: string
+        Mode:
+          enum:
+          - replicated
+          - global
+          - replicated-job
+          - global-job
+          type: string
+        Name:
+          type: string
+        Running:
+          description: A job counts its completed and its total tasks.
+          minimum: 0
+          type: integer
+        Stack:
+          description: Empty outside of a stack.
+          type: string
+        Update:
+          anyOf:
+          - $ref: '#/components/schemas/UpdateProgress'
+          - type: 'null'
+          description: '`Done` counts the running tasks with the current spec.'
+        UpdatedAt:
+          format: date-time
+          type: string
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - ID
+      - Name
+      - Stack
+      - Image
+      - Mode
+      - Controller
+      - Health
+      - Running
+      - Desired
+      - Update
+      - Usage
+      - UpdatedAt
+      type: object
+    Session:
+      properties:
+        Granted:
+          description: Every right that follows from `Rights`.
+          items:
+            enum:
+            - read
+            - env
+            - configs
+            - logs
+            - exec
+            - scale
+            - deploy
+            - audit
+            - users
+            - cluster
+            type: string
+          type: array
+        HasQuorum:
+          type: boolean
+        Manager:
+          description: The host name of the manager that responds.
+          type: string
+        Managers:
+          description: Empty for a client that sees only some stacks.
+          items:
+            $ref: '#/components/schemas/ManagerLink'
+          type: array
+        Rights:
+          $ref: '#/components/schemas/Rights'
+        User:
+          type: string
+      required:
+      - User
+      - Rights
+      - Granted
+      - Manager
+      - HasQuorum
+      - Managers
+      type: object
+    SessionCreate:
+      properties:
+        Code:
+          type: string
+      type: object
+    SessionKey:
+      properties:
+        Key:
+          type: string
+      required:
+      - Key
+      type: object
+    SkippedService:
+      properties:
+        Reason:
+          type: string
+        Service:
+          type: string
+      required:
+      - Service
+      - Reason
+      type: object
+    SlotRow:
+      properties:
+        Earlier:
+          description: The number of earlier tasks in the slot.
+          minimum: 0
+          type: integer
+        HasContainer:
+          description: Whether a container has run, so that a log may exist.
+          type: boolean
+        History:
+          description: The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this row.
+          items:
+            $ref: '#/components/schemas/TaskRow'
+          type: array
+        ID:
+          type: string
+        Image:
+          type: string
+        Name:
+          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          type: string
+        Node:
+          anyOf:
+          - $ref: '#/components/schemas/Reference'
+          - type: 'null'
+        Phase:
+          $ref: '#/components/schemas/Phase'
+        Reason:
+          description: Why the task waits or failed. Otherwise empty.
+          type: string
+        Service:
+          type: string
+        Since:
+          description: The time of the last change of its state.
+          format: date-time
+          type: string
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - ID
+      - Name
+      - Service
+      - Node
+      - Image
+      - Phase
+      - Reason
+      - Since
+      - HasContainer
+      - Usage
+      - Earlier
+      - History
+      type: object
+    StackCheck:
+      description: 'The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.'
+      properties:
+        Configs:
+          description: Without their data.
+          items:
+            description: Docker's `SecretSpec` or `ConfigSpec`.
             type: object
-            properties:
-              ID: {type: string}
-              Kind: {type: string, enum: [certificate, token]}
-              CreatedAt: {type: string, format: date-time}
-              ExpiresAt: {type: string, format: date-time}
+          type: array
+        Networks:
+          items:
+            description: The body of Docker's `POST /networks/create`.
+            type: object
+          type: array
+        Secrets:
+          description: Without their data.
+          items:
+            description: Docker's `SecretSpec` or `ConfigSpec`.
+            type: object
+          type: array
+        Services:
+          items:
+            description: Docker's `ServiceSpec`.
+            type: object
+          type: array
+      type: object
+    StackDetail:
+      properties:
+        Deployment:
+          anyOf:
+          - $ref: '#/components/schemas/Deployment'
+          - type: 'null'
+        Desired:
+          minimum: 0
+          type: integer
+        Health:
+          $ref: '#/components/schemas/Health'
+        Name:
+          type: string
+        Running:
+          minimum: 0
+          type: integer
+        Services:
+          minimum: 0
+          type: integer
+        Status:
+          $ref: '#/components/schemas/StackStatus'
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - Name
+      - Health
+      - Services
+      - Running
+      - Desired
+      - Usage
+      - Status
+      - Deployment
+      type: object
+    StackHostAccess:
+      description: The response of `GET /swarm/stacks/{id}/host-access`.
+      properties:
+        Enabled:
+          description: The setting of the cluster.
+          type: boolean
+        Options:
+          description: The options that this client may use in the stack.
+          items:
+            enum:
+            - device
+            - device-cgroup-rule
+            - gpus
+            - ipc
+            - pid
+            - privileged
+            - runtime
+            - security-opt
+            - shm-size
+            - userns
+            type: string
+          type: array
+      required:
+      - Enabled
+      - Options
+      type: object
+    StackPlan:
+      properties:
+        Base:
+          description: Identifies the versions of the stack's objects that the plan assumes.
+          type: string
+        Changes:
+          description: In the order of the deployment. Unchanged objects are omitted.
+          items:
+            $ref: '#/components/schemas/ObjectChange'
+          type: array
+        Errors:
+          description: The reasons for which the manager would refuse the deployment, such as a quota.
+          items:
+            type: string
+          type: array
+        Images:
+          additionalProperties:
+            type: string
+          description: The pinned image by the name of a service.
+          type: object
+        Warnings:
+          description: Includes the tasks that would fit on no node.
+          items:
+            type: string
+          type: array
+      required:
+      - Base
+      - Changes
+      - Images
+      - Errors
+      - Warnings
+      type: object
+    StackPolicy:
+      description: What an admin has decided for the stack of this name. It outlives the objects of the stack.
+      properties:
+        Constraints:
+          description: The placement constraints that admission adds to the services of a deployer.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        DefaultLimits:
+          $ref: '#/components/schemas/DefaultLimits'
+        Grants:
+          items:
+            $ref: '#/components/schemas/Grant'
+          type: array
+          uniqueItems: true
+        ID:
+          type: string
+        Name:
+          type: string
+        Quota:
+          additionalProperties: false
+          description: The limits. A resource without an entry is unlimited.
+          properties:
+            config-bytes:
+              minimum: 0
+              type: integer
+            cpu:
+              minimum: 0
+              type: integer
+            memory:
+              minimum: 0
+              type: integer
+            networks:
+              minimum: 0
+              type: integer
+            ports:
+              minimum: 0
+              type: integer
+            replicas:
+              minimum: 0
+              type: integer
+            secret-bytes:
+              minimum: 0
+              type: integer
+          type: object
+        Restricted:
+          description: Set once the stack has a deployer who is no admin of the cluster. The nodes and the proxy then isolate all its services.
+          type: boolean
+        Version:
+          $ref: '#/components/schemas/Version'
+      required:
+      - ID
+      - Version
+      - Name
+      - Restricted
+      - Grants
+      - Quota
+      - DefaultLimits
+      - Constraints
+      type: object
+    StackPolicyUpdate:
+      description: The body of `POST /swarm/stacks/{id}/update`. It changes only what it names.
+      properties:
+        AddConstraints:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        DefaultLimits:
+          $ref: '#/components/schemas/DefaultLimits'
+          description: Zero restores the built-in default.
+        Grant:
+          items:
+            $ref: '#/components/schemas/Grant'
+          type: array
+          uniqueItems: true
+        Quota:
+          additionalProperties: false
+          properties:
+            config-bytes:
+              minimum: 0
+              type: integer
+            cpu:
+              minimum: 0
+              type: integer
+            memory:
+              minimum: 0
+              type: integer
+            networks:
+              minimum: 0
+              type: integer
+            ports:
+              minimum: 0
+              type: integer
+            replicas:
+              minimum: 0
+              type: integer
+            secret-bytes:
+              minimum: 0
+              type: integer
+          type: object
+        RemoveConstraints:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Revoke:
+          items:
+            $ref: '#/components/schemas/Grant'
+          type: array
+          uniqueItems: true
+        Unlimited:
+          description: The resources whose limit ends.
+          items:
+            enum:
+            - replicas
+            - cpu
+            - memory
+            - ports
+            - networks
+            - secret-bytes
+            - config-bytes
+            type: string
+          type: array
+          uniqueItems: true
+      type: object
+    StackRow:
+      properties:
+        Desired:
+          minimum: 0
+          type: integer
+        Health:
+          $ref: '#/components/schemas/Health'
+        Name:
+          type: string
+        Running:
+          minimum: 0
+          type: integer
+        Services:
+          minimum: 0
+          type: integer
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - Name
+      - Health
+      - Services
+      - Running
+      - Desired
+      - Usage
+      type: object
+    StackServiceSpec:
+      properties:
+        DependsOn:
+          items:
+            $ref: '#/components/schemas/Dependency'
+          type: array
+        Spec:
+          description: Refers to networks, secrets and configs by name.
+          type: object
+      required:
+      - Spec
+      - DependsOn
+      type: object
+    StackSource:
+      description: A stack file before interpolation. The managers keep it for the editor of the web UI.
+      properties:
+        Text:
+          type: string
+      required:
+      - Text
+      type: object
+    StackSpec:
+      description: The desired objects of a stack. Each has its full name and the label of the stack.
+      properties:
+        Configs:
+          items:
+            description: Docker's `SecretSpec` or `ConfigSpec`.
+            type: object
+          type: array
+        Networks:
+          items:
+            description: The body of Docker's `POST /networks/create`.
+            type: object
+          type: array
+        Secrets:
+          items:
+            description: Docker's `SecretSpec` or `ConfigSpec`.
+            type: object
+          type: array
+        Services:
+          items:
+            $ref: '#/components/schemas/StackServiceSpec'
+          type: array
+      required:
+      - Networks
+      - Secrets
+      - Configs
+      - Services
+      type: object
+    StackStatus:
+      description: An entry of `GET /swarm/stacks`.
+      properties:
+        Name:
+          type: string
+        Policy:
+          anyOf:
+          - $ref: '#/components/schemas/StackPolicy'
+          - type: 'null'
+        Services:
+          minimum: 0
+          type: integer
+        Usage:
+          additionalProperties: false
+          properties:
+            config-bytes:
+              minimum: 0
+              type: integer
+            cpu:
+              minimum: 0
+              type: integer
+            memory:
+              minimum: 0
+              type: integer
+            networks:
+              minimum: 0
+              type: integer
+            ports:
+              minimum: 0
+              type: integer
+            replicas:
+              minimum: 0
+              type: integer
+            secret-bytes:
+              minimum: 0
+              type: integer
+          type: object
+      required:
+      - Name
+      - Services
+      - Usage
+      - Policy
+      type: object
+    StartedRun:
+      description: The response to `POST /swarm/services/{id}/run`.
+      properties:
+        Number:
+          minimum: 0
+          type: integer
+      required:
+      - Number
+      type: object
+    Summaries:
+      description: Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the default. A filter takes a name or an id.
+      properties:
+        audit:
+          description: 'Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/AuditRecord'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        configs:
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/ObjectRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        drain:
+          $ref: '#/components/schemas/DrainPreview'
+          description: What a drain of `node` would do now. Needs the right `cluster`.
+        events:
+          description: Newest first.
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/EventRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        history:
+          description: Takes `stack` or `service`. Newest first.
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/Revision'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        map:
+          $ref: '#/components/schemas/ClusterMap'
+          description: 'Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose letter is not `o`).'
+        networks:
+          description: 'Sort keys: name, created. Filter: `stack`.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/ObjectRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        node:
+          $ref: '#/components/schemas/NodeDetail'
+          description: Takes `node`.
+        nodes:
+          description: 'Sort keys: name, state, role, tasks, cpu, memory.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/NodeRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        overview:
+          $ref: '#/components/schemas/Overview'
+        problems:
+          description: 'Errors first. Filters: `stack`, `service`, `node`.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/Problem'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        routes:
+          $ref: '#/components/schemas/RoutePage'
+          description: 'Sort keys: name, service, expiry. Filters: `stack`, `service`.'
+        search:
+          description: The ten best matches of `search` among all kinds.
+          items:
+            $ref: '#/components/schemas/Reference'
+          type: array
+        secrets:
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/ObjectRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        service:
+          $ref: '#/components/schemas/ServiceDetail'
+          description: Takes `service`.
+        services:
+          description: 'Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`, `config`.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/ServiceRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        slots:
+          description: 'Takes `service` or `node`. Sort keys: name, state, node, cpu, memory.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/SlotRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        stack:
+          $ref: '#/components/schemas/StackDetail'
+          description: Takes `stack`. The deployment omits unchanged services, and all services once it has succeeded.
+        stacks:
+          description: 'Sort keys: name, health, services, tasks, cpu, memory.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/StackRow'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        task:
+          $ref: '#/components/schemas/TaskDetail'
+          description: Takes `task`.
+        usage:
+          $ref: '#/components/schemas/UsageSummary'
+          description: The last hour of `service`, `stack` or `node`, or else of everything that the client sees.
+        users:
+          description: 'Sort keys: name, role. Needs the right `users`.'
+          properties:
+            Rows:
+              items:
+                $ref: '#/components/schemas/User'
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+        volumes:
+          $ref: '#/components/schemas/VolumePage'
+          description: 'Sort keys: name, node. Filters: `stack`, `node`.'
+      required:
+      - overview
+      - problems
+      - events
+      - map
+      - search
+      - stacks
+      - stack
+      - services
+      - service
+      - history
+      - slots
+      - task
+      - nodes
+      - node
+      - drain
+      - networks
+      - secrets
+      - configs
+      - volumes
+      - usage
+      - routes
+      - users
+      - audit
+      type: object
+    TaskCounts:
+      properties:
+        Desired:
+          minimum: 0
+          type: integer
+        Running:
+          minimum: 0
+          type: integer
+      required:
+      - Desired
+      - Running
+      type: object
+    TaskDetail:
+      properties:
+        Addresses:
+          items:
+            type: string
+          type: array
+        CanExec:
+          type: boolean
+        ContainerID:
+          type: string
+        HasContainer:
+          description: Whether a container has run, so that a log may exist.
+          type: boolean
+        ID:
+          type: string
+        Image:
+          type: string
+        Name:
+          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          type: string
+        Node:
+          anyOf:
+          - $ref: '#/components/schemas/Reference'
+          - type: 'null'
+        Phase:
+          $ref: '#/components/schemas/Phase'
+        Reason:
+          description: Why the task waits or failed. Otherwise empty.
+          type: string
+        Service:
+          type: string
+        Since:
+          description: The time of the last change of its state.
+          format: date-time
+          type: string
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - ID
+      - Name
+      - Service
+      - Node
+      - Image
+      - Phase
+      - Reason
+      - Since
+      - HasContainer
+      - Usage
+      - ContainerID
+      - Addresses
+      - CanExec
+      type: object
+    TaskMove:
+      properties:
+        Error:
+          description: Why the move failed or was cancelled.
+          type: string
+        From:
+          description: A hostname, or the id of a removed node.
+          type: string
+        Service:
+          type: string
+        ServiceID:
+          type: string
+        Slot:
+          minimum: 0
+          type: integer
+        State:
+          enum:
+          - waiting
+          - moving
+          - moved
+          - failed
+          - cancelled
+          type: string
+        To:
+          type: string
+      required:
+      - ServiceID
+      - Service
+      - Slot
+      - From
+      - To
+      - State
+      - Error
+      type: object
+    TaskRow:
+      properties:
+        HasContainer:
+          description: Whether a container has run, so that a log may exist.
+          type: boolean
+        ID:
+          type: string
+        Image:
+          type: string
+        Name:
+          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          type: string
+        Node:
+          anyOf:
+          - $ref: '#/components/schemas/Reference'
+          - type: 'null'
+        Phase:
+          $ref: '#/components/schemas/Phase'
+        Reason:
+          description: Why the task waits or failed. Otherwise empty.
+          type: string
+        Service:
+          type: string
+        Since:
+          description: The time of the last change of its state.
+          format: date-time
+          type: string
+        Usage:
+          anyOf:
+          - $ref: '#/components/schemas/Usage'
+          - type: 'null'
+      required:
+      - ID
+      - Name
+      - Service
+      - Node
+      - Image
+      - Phase
+      - Reason
+      - Since
+      - HasContainer
+      - Usage
+      type: object
+    UpdateProgress:
+      properties:
+        Done:
+          minimum: 0
+          type: integer
+        HasCanary:
+          type: boolean
+        Message:
+          type: string
+        State:
+          enum:
+          - updating
+          - paused
+          - completed
+          - rollback_started
+          - rollback_paused
+          - rollback_completed
+          type: string
+      required:
+      - State
+      - Message
+      - Done
+      - HasCanary
+      type: object
+    UpdateResponse:
+      properties:
+        Warnings:
+          description: '`null` if there are none, as in Docker.'
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+      required:
+      - Warnings
+      type: object
+    Usage:
+      description: CPU is in billionths of a core, and memory is in bytes.
+      properties:
+        CPU:
+          minimum: 0
+          type: integer
+        Memory:
+          minimum: 0
+          type: integer
+      required:
+      - CPU
+      - Memory
+      type: object
+    UsageSummary:
+      properties:
+        Samples:
+          additionalProperties:
+            maxItems: 4
+            minItems: 4
+            prefixItems:
+            - minimum: 0
+              type: integer
+            - minimum: 0
+              type: integer
+            - format: double
+              type: number
+            - format: double
+              type: number
+            type: array
+          description: CPU, memory, and requests and errors (5xx) per second, by their time in Unix seconds.
+          type: object
+        Step:
+          description: In seconds.
+          minimum: 0
+          type: integer
+      required:
+      - Step
+      - Samples
+      type: object
+    User:
+      properties:
+        CreatedAt:
+          format: date-time
+          type: string
+        Credentials:
+          items:
+            $ref: '#/components/schemas/Credential'
+          type: array
+        ID:
+          type: string
+        Name:
+          type: string
+        Rights:
+          $ref: '#/components/schemas/Rights'
+        UpdatedAt:
+          format: date-time
+          type: string
+        Version:
+          $ref: '#/components/schemas/Version'
+      required:
+      - ID
+      - Version
+      - CreatedAt
+      - UpdatedAt
+      - Name
+      - Rights
+      - Credentials
+      type: object
     UserCreate:
-      type: object
-      required: [Name, Rights]
+      description: The body of `POST /swarm/users/create`.
       properties:
-        Name: {type: string, maxLength: 63, pattern: "^[a-z0-9][a-z0-9.@-]*$"}
-        Rights: {$ref: "#/components/schemas/Rights"}
-        Credential: {$ref: "#/components/schemas/CredentialRequest"}
-    CredentialRequest:
+        Credential:
+          $ref: '#/components/schemas/CredentialRequest'
+        Name:
+          type: string
+        Rights:
+          $ref: '#/components/schemas/Rights'
       type: object
+    Version:
+      description: 'The version of a stored object: the Raft log index of its last change.  A write names the version it read; a different stored one is a conflict ("update out of sequence").'
       properties:
-        Kind: {type: string, enum: [certificate, token], default: certificate}
-        Expiry: {type: integer, description: The validity in nanoseconds. Zero stands for 90 days. The maximum is 10 years.}
-        Keep: {type: boolean, description: Keeps the earlier credentials valid. A user can have 8.}
-    IssuedCredential:
+        Index:
+          description: Raft log index; zero means "never stored".
+          minimum: 0
+          type: integer
       type: object
+    Violation:
+      description: A part of a spec that a deployer may not use.
       properties:
-        User: {$ref: "#/components/schemas/User"}
-        ExpiresAt: {type: string, format: date-time}
-        Addresses: {type: array, items: {type: string}, description: "Each `host:port` of the API, the preferred one first."}
-        CACertificate: {type: string, description: The PEM root that verifies the API port.}
-        Certificate: {type: string, description: PEM. Empty for a token.}
-        Key: {type: string, description: PEM. Empty for a token.}
-        Token: {type: string, description: The bearer token. Empty for a certificate.}
-        Warnings: {type: array, items: {type: string}}
+        Field:
+          description: The field in the API, such as `Mounts`.
+          type: string
+        Grant:
+          anyOf:
+          - $ref: '#/components/schemas/Grant'
+          - type: 'null'
+          description: The grant that allows it. `null` if the spec must change.
+        Message:
+          type: string
+        Object:
+          description: For example `service shop_web`.
+          type: string
+      required:
+      - Object
+      - Field
+      - Message
+      - Grant
+      type: object
+    VolumeCopy:
+      properties:
+        Driver:
+          type: string
+        Labels:
+          additionalProperties:
+            type: string
+          type: object
+        Mountpoint:
+          type: string
+        Name:
+          type: string
+        Node:
+          type: string
+        NodeID:
+          type: string
+        Scope:
+          type: string
+        Services:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        Size:
+          description: The bytes of all files.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        State:
+          description: Empty, `moving`, `incomplete`, `missing`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
+          type: string
+      required:
+      - Name
+      - Driver
+      - Scope
+      - Mountpoint
+      - Labels
+      - NodeID
+      - Node
+      - Size
+      - Services
+      - State
+      type: object
+    VolumeListing:
+      properties:
+        Volumes:
+          items:
+            $ref: '#/components/schemas/VolumeCopy'
+          type: array
+        Warnings:
+          items:
+            type: string
+          type: array
+      required:
+      - Volumes
+      - Warnings
+      type: object
+    VolumeMoveStatus:
+      properties:
+        CopiedBytes:
+          description: Counts from zero again after an election.
+          minimum: 0
+          type: integer
+        Error:
+          type: string
+        ID:
+          type: string
+        Phase:
+          enum:
+          - copying
+          - preparing
+          - stopping
+          - finishing
+          - cancelling
+          - completed
+          - failed
+          type: string
+        Source:
+          description: A host name.
+          type: string
+        StartedAt:
+          format: date-time
+          type: string
+        Target:
+          description: A host name.
+          type: string
+        Volumes:
+          items:
+            type: string
+          type: array
+      required:
+      - ID
+      - Volumes
+      - Source
+      - Target
+      - Phase
+      - Error
+      - CopiedBytes
+      - StartedAt
+      type: object
+    VolumePage:
+      properties:
+        Rows:
+          items:
+            $ref: '#/components/schemas/VolumeRow'
+          type: array
+        SilentNodes:
+          description: The nodes whose list is absent or incomplete.
+          minimum: 0
+          type: integer
+        Total:
+          description: The number of matching rows on all pages.
+          minimum: 0
+          type: integer
+      required:
+      - Total
+      - Rows
+      - SilentNodes
+      type: object
+    VolumeRow:
+      properties:
+        Driver:
+          type: string
+        Name:
+          type: string
+        Node:
+          $ref: '#/components/schemas/Reference'
+        Stack:
+          type: string
+        State:
+          description: '`null` if the cluster has no record of the volume on this node.'
+          enum:
+          - current
+          - moving
+          - kept copy
+          - unreachable
+          - null
+          type:
+          - string
+          - 'null'
+        UsedBy:
+          properties:
+            Rows:
+              items:
+                type: string
+              type: array
+            Total:
+              description: The number of matching rows on all pages.
+              minimum: 0
+              type: integer
+          required:
+          - Total
+          - Rows
+          type: object
+      required:
+      - Name
+      - Stack
+      - Driver
+      - Node
+      - UsedBy
+      - State
+      type: object
+    VolumeUse:
+      description: The data of one slot in one local volume.
+      properties:
+        Node:
+          description: A host name.
+          type: string
+        Service:
+          type: string
+        Slot:
+          description: Zero for a job.
+          minimum: 0
+          type: integer
+        Sticky:
+          description: Whether the slot waits for that node. Otherwise it may start elsewhere, without its data.
+          type: boolean
+        Volume:
+          type: string
+      required:
+      - Volume
+      - Service
+      - Slot
+      - Node
+      - Sticky
+      type: object
+    WatchMessage:
+      description: Sent at once for a new query, at most once a second for changes, and at least every five seconds.
+      properties:
+        Results:
+          additionalProperties:
+            $ref: '#/components/schemas/QueryResult'
+          description: By query. The first result, and the one after an error, is never a patch.
+          type: object
+        Time:
+          description: The clock of the manager.
+          format: date-time
+          type: string
+      required:
+      - Time
+      - Results
+      type: object
+    WatchRequest:
+      description: Sent by the client. It replaces all subscriptions. Each entry is `NAME?PARAMETERS`.
+      properties:
+        Queries:
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+      required:
+      - Queries
+      type: object

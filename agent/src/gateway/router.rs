@@ -140,7 +140,7 @@ impl Gateway {
             Socket::Host | Socket::Cluster => Box::pin(self.run(request, call)).await,
         };
         result.inspect_err(|ApiError { status, message }| {
-            tracing::debug!(%method, path = target.path, action = ?route.action, caller = caller.name(), %status, message, "a request failed");
+            tracing::debug!(%method, path = target.path, caller = caller.name(), %status, message, "a request failed");
         })
     }
 

@@ -1,12 +1,11 @@
-//! The one table that decides what a request is: which sockets serve it, which action it needs, and which handler responds.
+//! The one table that decides what a request is: which sockets serve it, and which handler responds.
 //!
 //! The first matching row counts. `cargo test -p swarm-agent --lib print_table -- --nocapture` prints the table.
 //!
 //! Invariants:
-//! - A request without a row needs [`Action::Admin`]. The host's socket passes it to the engine, and the other sockets reject it.
+//! - The host's socket passes a request without a row to the engine, and the other sockets reject it.
 //! - No path of Docker's swarm mode reaches the engine.
 
-use Action::{Admin, Deploy, Exec, Read};
 use Handler::*;
 use Socket::{Cluster, Host, NodeStream};
 use http::Method;
@@ -23,197 +22,142 @@ const ALL: &[Socket] = &[Host, Cluster, NodeStream];
 
 const ROUTES: &[Route] = &[
     // The daemon.
-    route("GET", "/_ping", HOST_CLUSTER, Read, Ping),
-    route("HEAD", "/_ping", HOST_CLUSTER, Read, Ping),
-    route("GET", "/version", HOST_CLUSTER, Read, Engine),
-    route("GET", "/info", HOST_CLUSTER, Read, Info),
-    route("GET", "/events", HOST, Read, Events),
-    route("GET", "/events", CLUSTER, Read, EventsOfAllNodes),
-    route("GET", "/events", NODE, Read, EngineEvents),
-    route("GET", "/system/df", HOST, Read, DiskUsage),
-    route("GET", "/system/df", CLUSTER, Read, Merge(MergedRequest::DiskUsage)),
-    route("GET", "/system/df", NODE, Read, DiskUsageWithTimes),
+    route("GET", "/_ping", HOST_CLUSTER, Ping),
+    route("HEAD", "/_ping", HOST_CLUSTER, Ping),
+    route("GET", "/version", HOST_CLUSTER, Engine),
+    route("GET", "/info", HOST_CLUSTER, Info),
+    route("GET", "/events", HOST, Events),
+    route("GET", "/events", CLUSTER, EventsOfAllNodes),
+    route("GET", "/events", NODE, EngineEvents),
+    route("GET", "/system/df", HOST, DiskUsage),
+    route("GET", "/system/df", CLUSTER, Merge(MergedRequest::DiskUsage)),
+    route("GET", "/system/df", NODE, DiskUsageWithTimes),
     // The membership of this host.
-    route("GET", "/swarm/doctor", HOST_CLUSTER, Admin, Doctor),
-    route("POST", "/swarm/init", HOST, Admin, Init),
-    route("POST", "/swarm/join", HOST, Admin, Join),
-    route("POST", "/swarm/restore", HOST, Admin, Restore),
-    route("POST", "/swarm/reconnect", HOST, Admin, Reconnect),
-    route("POST", "/swarm/leave", HOST, Admin, Leave),
-    route("POST", "/swarm/unlock", HOST, Admin, Unlock),
-    route("POST", SURVEY_PATH, NODE, Admin, Survey),
-    route("POST", FETCH_IMAGE_PATH, NODE, Admin, FetchImage),
-    // The objects of the cluster. `GET /swarm` needs an admin, because it has the join tokens.
-    route("GET", "/swarm/nodes/{name}/devices", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/routes", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/stacks/{name}/convert", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/stacks/{name}/host-access", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/stacks/{name}/plan", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/swarm/stacks/{name}/deploy", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/stacks/{name}/deployment", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/stacks/{name}/history", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/stacks/{name}/diff", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/stacks/{name}/source", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/swarm/stacks/{name}/rollback", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/swarm/stacks/{name}/remove", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/rebalance", HOST_CLUSTER, Admin, Manager),
-    route("GET", "/swarm/rebalance/plan", HOST_CLUSTER, Admin, Manager),
-    route("POST", "/swarm/rebalance", HOST_CLUSTER, Admin, Manager),
-    route("DELETE", "/swarm/rebalance", HOST_CLUSTER, Admin, Manager),
-    route("GET", "/nodes", HOST_CLUSTER, Read, Manager),
-    route("GET", "/nodes/{name}", HOST_CLUSTER, Read, Manager),
-    route("GET", "/services", HOST_CLUSTER, Read, Manager),
-    route("GET", "/services/{name}", HOST_CLUSTER, Read, Manager),
-    route("GET", "/services/{name}/logs", HOST_CLUSTER, Read, Manager),
-    route("POST", "/services/create", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/services/{name}/update", HOST_CLUSTER, Deploy, UpdateService),
-    route("GET", "/swarm/services/{name}/runs", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/services/{name}/run", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/swarm/services/{name}/suspend", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/swarm/services/{name}/resume", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/services/{name}/history", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/services/{name}/diff", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/services/{name}/rollback", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/volume-uses", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/volume-moves", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/volumes/{name}/move", HOST_CLUSTER, Admin, Manager),
-    route("POST", "/swarm/volumes/{name}/cancel-move", HOST_CLUSTER, Admin, Manager),
-    route("POST", "/swarm/volumes/{name}/forget", HOST_CLUSTER, Admin, Manager),
-    route("POST", "/swarm/volumes/{name}/adopt", HOST_CLUSTER, Admin, Manager),
-    route("GET", "/swarm/services/{name}/autoscale", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/services/{name}/canary", HOST_CLUSTER, Read, Manager),
-    route("POST", "/swarm/services/{name}/promote", HOST_CLUSTER, Deploy, Manager),
-    route("DELETE", "/services/{name}", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/tasks", HOST_CLUSTER, Read, Manager),
-    route("GET", "/tasks/{name}", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/logs", HOST_CLUSTER, Read, Manager),
-    route("GET", "/tasks/{name}/logs", HOST_CLUSTER, Read, Manager),
-    route("GET", "/swarm/secret-versions", HOST_CLUSTER, Read, Manager),
-    route("GET", "/secrets", HOST_CLUSTER, Read, Manager),
-    route("GET", "/secrets/{name}", HOST_CLUSTER, Read, Manager),
-    route("POST", "/secrets/create", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/secrets/{name}/update", HOST_CLUSTER, Deploy, Manager),
-    route("DELETE", "/secrets/{name}", HOST_CLUSTER, Deploy, Manager),
-    route("GET", "/swarm/config-versions", HOST_CLUSTER, Read, Manager),
-    route("GET", "/configs", HOST_CLUSTER, Read, Manager),
-    route("GET", "/configs/{name}", HOST_CLUSTER, Read, Manager),
-    route("POST", "/configs/create", HOST_CLUSTER, Deploy, Manager),
-    route("POST", "/configs/{name}/update", HOST_CLUSTER, Deploy, Manager),
-    route("DELETE", "/configs/{name}", HOST_CLUSTER, Deploy, Manager),
+    route("GET", "/swarm/doctor", HOST_CLUSTER, Doctor),
+    route("POST", "/swarm/init", HOST, Init),
+    route("POST", "/swarm/join", HOST, Join),
+    route("POST", "/swarm/restore", HOST, Restore),
+    route("POST", "/swarm/reconnect", HOST, Reconnect),
+    route("POST", "/swarm/leave", HOST, Leave),
+    route("POST", "/swarm/unlock", HOST, Unlock),
+    route("POST", SURVEY_PATH, NODE, Survey),
+    route("POST", FETCH_IMAGE_PATH, NODE, FetchImage),
+    // The objects of the cluster. The wildcards below pass all their other paths to the manager.
+    route("POST", "/services/{name}/update", HOST_CLUSTER, UpdateService),
     // Networks. As in Docker, their names may contain slashes.
-    route("GET", "/networks", HOST_CLUSTER, Read, ListNetworks),
-    route("GET", "/networks/", HOST_CLUSTER, Read, ListNetworks),
-    route("GET", "/networks/{name}", CLUSTER, Read, NetworkOfAllNodes),
-    route("GET", "/networks/{name}", NODE, Read, Network),
-    route("GET", "/networks/{path}", HOST_CLUSTER, Read, Network),
-    route("DELETE", "/networks/{path}", HOST_CLUSTER, Deploy, Network),
-    route("POST", "/networks/create", HOST, Deploy, CreateNetwork),
-    route("POST", "/networks/create", CLUSTER, Deploy, CreateOverlayNetwork),
-    route("POST", "/networks/prune", HOST_NODE, Admin, PruneNetworks),
-    route("POST", "/networks/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
-    route("POST", "/networks/{path}/connect", HOST_NODE, Deploy, Connect),
-    route("POST", "/networks/{path}/connect", CLUSTER, Deploy, ConnectOnAnyNode),
-    route("POST", "/networks/{path}/disconnect", HOST_NODE, Deploy, Disconnect),
-    route("POST", "/networks/{path}/disconnect", CLUSTER, Deploy, ConnectOnAnyNode),
+    route("GET", "/networks", HOST_CLUSTER, ListNetworks),
+    route("GET", "/networks/", HOST_CLUSTER, ListNetworks),
+    route("GET", "/networks/{name}", CLUSTER, NetworkOfAllNodes),
+    route("GET", "/networks/{name}", NODE, Network),
+    route("GET", "/networks/{path}", HOST_CLUSTER, Network),
+    route("DELETE", "/networks/{path}", HOST_CLUSTER, Network),
+    route("POST", "/networks/create", HOST, CreateNetwork),
+    route("POST", "/networks/create", CLUSTER, CreateOverlayNetwork),
+    route("POST", "/networks/prune", HOST_NODE, PruneNetworks),
+    route("POST", "/networks/prune", CLUSTER, Merge(MergedRequest::Prune)),
+    route("POST", "/networks/{path}/connect", HOST_NODE, Connect),
+    route("POST", "/networks/{path}/connect", CLUSTER, ConnectOnAnyNode),
+    route("POST", "/networks/{path}/disconnect", HOST_NODE, Disconnect),
+    route("POST", "/networks/{path}/disconnect", CLUSTER, ConnectOnAnyNode),
     // Containers.
-    route("GET", "/containers/json", HOST, Read, ListContainers),
-    route("GET", "/containers/json", CLUSTER, Read, Merge(MergedRequest::Containers)),
-    route("GET", "/containers/json", NODE, Read, ListContainersWithTimes),
-    route("POST", "/containers/create", HOST_NODE, Deploy, CreateContainer),
-    route("POST", "/containers/create", CLUSTER, Deploy, PlaceContainer),
-    route("POST", "/containers/prune", NODE, Admin, Engine),
-    route("POST", "/containers/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
-    route("POST", "/commit", HOST, Admin, Commit),
+    route("GET", "/containers/json", HOST, ListContainers),
+    route("GET", "/containers/json", CLUSTER, Merge(MergedRequest::Containers)),
+    route("GET", "/containers/json", NODE, ListContainersWithTimes),
+    route("POST", "/containers/create", HOST_NODE, CreateContainer),
+    route("POST", "/containers/create", CLUSTER, PlaceContainer),
+    route("POST", "/containers/prune", NODE, Engine),
+    route("POST", "/containers/prune", CLUSTER, Merge(MergedRequest::Prune)),
+    route("POST", "/commit", HOST, Commit),
     // Monitors poll these requests, so their events would evict all others.
-    route("GET", "/containers/{container}/json", HOST_NODE, Read, InspectContainer).remote(HOST, None),
-    route("GET", "/containers/{container}/json", CLUSTER, Read, InspectWithNode).remote(CLUSTER, None),
-    route("GET", "/containers/{container}/stats", ALL, Read, Engine).remote(HOST_CLUSTER, None),
-    route("POST", "/containers/{container}/wait", ALL, Read, Engine).remote(HOST_CLUSTER, None),
-    route("POST", "/containers/{container}/resize", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
-    route("HEAD", "/containers/{container}/archive", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
+    route("GET", "/containers/{container}/json", HOST_NODE, InspectContainer).remote(HOST, None),
+    route("GET", "/containers/{container}/json", CLUSTER, InspectWithNode).remote(CLUSTER, None),
+    route("GET", "/containers/{container}/stats", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("POST", "/containers/{container}/wait", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("POST", "/containers/{container}/resize", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("HEAD", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, None),
     // These add an event. The request reader turns a `POST` for a raw stream into a `CONNECT`.
-    route("GET", "/containers/{container}/archive", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("copy-from")),
-    route("PUT", "/containers/{container}/archive", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("copy-to")),
-    route("GET", "/containers/{container}/logs", ALL, Read, Engine).remote(HOST_CLUSTER, Some("logs")),
-    route("GET", "/containers/{container}/top", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("top")),
-    route("POST", "/containers/{container}/exec", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("exec")),
-    route("POST", "/containers/{container}/attach", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("CONNECT", "/containers/{container}/attach", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("GET", "/containers/{container}/attach/ws", ALL, Exec, Engine).remote(HOST_CLUSTER, Some("attach")),
-    route("POST", "/containers/{container}/restart", ALL, Deploy, StartContainer).remote(HOST_CLUSTER, Some("restart")),
-    route("POST", "/containers/{container}/kill", ALL, Deploy, Engine).remote(HOST_CLUSTER, Some("kill")),
-    route("POST", "/containers/{container}/stop", ALL, Deploy, Engine).remote(HOST_CLUSTER, Some("stop")),
-    route("POST", "/exec/{name}/start", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
-    route("CONNECT", "/exec/{name}/start", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
-    route("POST", "/exec/{name}/resize", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
-    route("GET", "/exec/{name}/json", ALL, Exec, Engine).remote(HOST_CLUSTER, None),
+    route("GET", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, Some("copy-from")),
+    route("PUT", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, Some("copy-to")),
+    route("GET", "/containers/{container}/logs", ALL, Engine).remote(HOST_CLUSTER, Some("logs")),
+    route("GET", "/containers/{container}/top", ALL, Engine).remote(HOST_CLUSTER, Some("top")),
+    route("POST", "/containers/{container}/exec", ALL, Engine).remote(HOST_CLUSTER, Some("exec")),
+    route("POST", "/containers/{container}/attach", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
+    route("CONNECT", "/containers/{container}/attach", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
+    route("GET", "/containers/{container}/attach/ws", ALL, Engine).remote(HOST_CLUSTER, Some("attach")),
+    route("POST", "/containers/{container}/restart", ALL, StartContainer).remote(HOST_CLUSTER, Some("restart")),
+    route("POST", "/containers/{container}/kill", ALL, Engine).remote(HOST_CLUSTER, Some("kill")),
+    route("POST", "/containers/{container}/stop", ALL, Engine).remote(HOST_CLUSTER, Some("stop")),
+    route("POST", "/exec/{name}/start", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("CONNECT", "/exec/{name}/start", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("POST", "/exec/{name}/resize", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("GET", "/exec/{name}/json", ALL, Engine).remote(HOST_CLUSTER, None),
     // These reach other nodes only from the cluster socket, because scripts use them to set up or clean up one host.
-    route("POST", "/containers/{container}/start", ALL, Deploy, StartContainer).remote(CLUSTER, Some("start")),
-    route("DELETE", "/containers/{container}", ALL, Deploy, Engine).remote(CLUSTER, Some("remove")),
-    route("DELETE", "/containers/{container}/", ALL, Deploy, Engine).remote(CLUSTER, Some("remove")),
-    route("POST", "/containers/{container}/rename", HOST_NODE, Deploy, Engine),
-    route("POST", "/containers/{container}/rename", CLUSTER, Deploy, RenameUniquely).remote(CLUSTER, Some("rename")),
-    route("POST", "/containers/{container}/update", ALL, Deploy, Engine).remote(CLUSTER, Some("update")),
-    route("POST", "/containers/{container}/pause", ALL, Deploy, Engine).remote(CLUSTER, Some("pause")),
-    route("POST", "/containers/{container}/unpause", ALL, Deploy, Engine).remote(CLUSTER, Some("unpause")),
-    route("GET", "/containers/{container}/changes", ALL, Exec, Engine).remote(CLUSTER, Some("diff")),
-    route("GET", "/containers/{container}/export", ALL, Exec, Engine).remote(CLUSTER, Some("export")),
+    route("POST", "/containers/{container}/start", ALL, StartContainer).remote(CLUSTER, Some("start")),
+    route("DELETE", "/containers/{container}", ALL, Engine).remote(CLUSTER, Some("remove")),
+    route("DELETE", "/containers/{container}/", ALL, Engine).remote(CLUSTER, Some("remove")),
+    route("POST", "/containers/{container}/rename", HOST_NODE, Engine),
+    route("POST", "/containers/{container}/rename", CLUSTER, RenameUniquely).remote(CLUSTER, Some("rename")),
+    route("POST", "/containers/{container}/update", ALL, Engine).remote(CLUSTER, Some("update")),
+    route("POST", "/containers/{container}/pause", ALL, Engine).remote(CLUSTER, Some("pause")),
+    route("POST", "/containers/{container}/unpause", ALL, Engine).remote(CLUSTER, Some("unpause")),
+    route("GET", "/containers/{container}/changes", ALL, Engine).remote(CLUSTER, Some("diff")),
+    route("GET", "/containers/{container}/export", ALL, Engine).remote(CLUSTER, Some("export")),
     // The engine also knows a container by the name of a link, such as `web/db`.
-    route("GET", "/containers/{path}/json", HOST, Read, InspectContainer),
-    route("POST", "/containers/{path}/start", HOST, Deploy, StartContainer),
-    route("POST", "/containers/{path}/restart", HOST, Deploy, StartContainer),
+    route("GET", "/containers/{path}/json", HOST, InspectContainer),
+    route("POST", "/containers/{path}/start", HOST, StartContainer),
+    route("POST", "/containers/{path}/restart", HOST, StartContainer),
     // Images.
-    route("POST", "/swarm/build", ALL, Admin, Build),
-    route("GET", "/distribution/{path}/json", ALL, Deploy, Distribution),
-    route("POST", "/auth", NODE, Deploy, Engine),
-    route("GET", "/images/json", HOST_NODE, Read, Engine),
-    route("GET", "/images/json", CLUSTER, Read, Merge(MergedRequest::Images)),
-    route("GET", "/images/{path}/json", HOST_NODE, Read, Engine),
-    route("GET", "/images/{path}/json", CLUSTER, Read, Merge(MergedRequest::Inspection)),
-    route("DELETE", "/images/{path}", NODE, Admin, Engine),
-    route("DELETE", "/images/{path}", CLUSTER, Admin, Merge(MergedRequest::ImageRemoval)),
-    route("POST", "/images/prune", NODE, Admin, Engine),
-    route("POST", "/images/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
-    route("POST", "/build/prune", NODE, Admin, Engine),
-    route("POST", "/build/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
+    route("POST", "/swarm/build", ALL, Build),
+    route("GET", "/distribution/{path}/json", ALL, Distribution),
+    route("POST", "/auth", NODE, Engine),
+    route("GET", "/images/json", HOST_NODE, Engine),
+    route("GET", "/images/json", CLUSTER, Merge(MergedRequest::Images)),
+    route("GET", "/images/{path}/json", HOST_NODE, Engine),
+    route("GET", "/images/{path}/json", CLUSTER, Merge(MergedRequest::Inspection)),
+    route("DELETE", "/images/{path}", NODE, Engine),
+    route("DELETE", "/images/{path}", CLUSTER, Merge(MergedRequest::ImageRemoval)),
+    route("POST", "/images/prune", NODE, Engine),
+    route("POST", "/images/prune", CLUSTER, Merge(MergedRequest::Prune)),
+    route("POST", "/build/prune", NODE, Engine),
+    route("POST", "/build/prune", CLUSTER, Merge(MergedRequest::Prune)),
     // Volumes.
-    route("POST", swarm_volumes::STREAM_PATH, NODE, Admin, VolumeStream),
-    route("GET", "/volumes", HOST_NODE, Read, Engine),
-    route("GET", "/volumes", CLUSTER, Read, Merge(MergedRequest::Volumes)),
-    route("GET", "/volumes/{name}", HOST_NODE, Read, Engine),
-    route("GET", "/volumes/{name}", CLUSTER, Read, Merge(MergedRequest::Inspection)),
-    route("POST", "/volumes/create", HOST_NODE, Deploy, Engine),
-    route("POST", "/volumes/create", CLUSTER, Deploy, CreateVolume),
-    route("DELETE", "/volumes/{path}", HOST_NODE, Deploy, Engine),
-    route("DELETE", "/volumes/{path}", CLUSTER, Deploy, RemoveVolume),
-    route("POST", "/volumes/prune", NODE, Admin, Engine),
-    route("POST", "/volumes/prune", CLUSTER, Admin, Merge(MergedRequest::Prune)),
+    route("POST", swarm_volumes::STREAM_PATH, NODE, VolumeStream),
+    route("GET", "/volumes", HOST_NODE, Engine),
+    route("GET", "/volumes", CLUSTER, Merge(MergedRequest::Volumes)),
+    route("GET", "/volumes/{name}", HOST_NODE, Engine),
+    route("GET", "/volumes/{name}", CLUSTER, Merge(MergedRequest::Inspection)),
+    route("POST", "/volumes/create", HOST_NODE, Engine),
+    route("POST", "/volumes/create", CLUSTER, CreateVolume),
+    route("DELETE", "/volumes/{path}", HOST_NODE, Engine),
+    route("DELETE", "/volumes/{path}", CLUSTER, RemoveVolume),
+    route("POST", "/volumes/prune", NODE, Engine),
+    route("POST", "/volumes/prune", CLUSTER, Merge(MergedRequest::Prune)),
     // No backend gets the gateway's own paths with another method or on another socket.
-    route("*", "/_ping", ALL, Admin, Reject),
-    route("*", "/info", ALL, Admin, Reject),
-    route("*", "/events", ALL, Admin, Reject),
-    route("*", "/swarm/build", ALL, Admin, Reject),
-    route("*", "/swarm/doctor", ALL, Admin, Reject),
-    route("*", "/swarm/init", ALL, Admin, Reject),
-    route("*", "/swarm/join", ALL, Admin, Reject),
-    route("*", "/swarm/restore", ALL, Admin, Reject),
-    route("*", "/swarm/reconnect", ALL, Admin, Reject),
-    route("*", "/swarm/leave", ALL, Admin, Reject),
-    route("*", "/swarm/unlock", ALL, Admin, Reject),
+    route("*", "/_ping", ALL, Reject),
+    route("*", "/info", ALL, Reject),
+    route("*", "/events", ALL, Reject),
+    route("*", "/swarm/build", ALL, Reject),
+    route("*", "/swarm/doctor", ALL, Reject),
+    route("*", "/swarm/init", ALL, Reject),
+    route("*", "/swarm/join", ALL, Reject),
+    route("*", "/swarm/restore", ALL, Reject),
+    route("*", "/swarm/reconnect", ALL, Reject),
+    route("*", "/swarm/leave", ALL, Reject),
+    route("*", "/swarm/unlock", ALL, Reject),
     // All other paths.
-    route("*", "/swarm/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/nodes/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/services/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/tasks/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/secrets/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/configs/**", HOST_CLUSTER, Admin, Manager),
-    route("*", "/images/**", CLUSTER, Admin, Engine),
-    route("*", "/build/**", CLUSTER, Admin, Engine),
-    route("*", "/session/**", CLUSTER, Admin, Engine),
-    route("*", "/grpc/**", CLUSTER, Admin, Engine),
-    route("*", "/auth/**", CLUSTER, Admin, Engine),
-    route("*", "/**", HOST, Admin, Engine),
-    route("*", "/**", ALL, Admin, Reject),
+    route("*", "/swarm/**", HOST_CLUSTER, Manager),
+    route("*", "/nodes/**", HOST_CLUSTER, Manager),
+    route("*", "/services/**", HOST_CLUSTER, Manager),
+    route("*", "/tasks/**", HOST_CLUSTER, Manager),
+    route("*", "/secrets/**", HOST_CLUSTER, Manager),
+    route("*", "/configs/**", HOST_CLUSTER, Manager),
+    route("*", "/images/**", CLUSTER, Engine),
+    route("*", "/build/**", CLUSTER, Engine),
+    route("*", "/session/**", CLUSTER, Engine),
+    route("*", "/grpc/**", CLUSTER, Engine),
+    route("*", "/auth/**", CLUSTER, Engine),
+    route("*", "/**", HOST, Engine),
+    route("*", "/**", ALL, Reject),
 ];
 
 /// The way by which a request arrives.
@@ -225,17 +169,6 @@ pub enum Socket {
     Cluster,
     /// A stream from the agent of a manager. It reaches only this host, so that a request cannot loop between managers.
     NodeStream,
-}
-
-/// What a caller must be allowed to do. Every caller of today's sockets is allowed everything, as with dockerd.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
-    Read,
-    /// Changes services, containers and the objects that they use.
-    Deploy,
-    /// Reaches the processes or the files of a container.
-    Exec,
-    Admin,
 }
 
 /// `Gateway::run` names the function of each.
@@ -309,7 +242,6 @@ pub(super) struct Route {
     /// shows names with a leading slash. A final `/**` matches the path before it, and all below it.
     pub(super) path: &'static str,
     sockets: &'static [Socket],
-    pub(super) action: Action,
     pub(super) handler: Handler,
     /// The sockets on which the request follows its container to another node. The handler serves a container of this host.
     pub(super) remote_sockets: &'static [Socket],
@@ -317,8 +249,8 @@ pub(super) struct Route {
     pub(super) operation: Option<&'static str>,
 }
 
-const fn route(method: &'static str, path: &'static str, sockets: &'static [Socket], action: Action, handler: Handler) -> Route {
-    Route { method, path, sockets, action, handler, remote_sockets: &[], operation: None }
+const fn route(method: &'static str, path: &'static str, sockets: &'static [Socket], handler: Handler) -> Route {
+    Route { method, path, sockets, handler, remote_sockets: &[], operation: None }
 }
 
 impl Route {
@@ -357,15 +289,15 @@ mod tests {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let (route, name) = Route::find(socket, &method.parse().expect("a method"), path);
         let remote = if route.remote_sockets.contains(&socket) { " remote" } else { "" };
-        format!("{:?} {:?}{remote} {name}", route.action, route.handler).trim_end().to_owned()
+        format!("{:?}{remote} {name}", route.handler).trim_end().to_owned()
     }
 
     #[test]
     fn print_table() {
         let names = |sockets: &[Socket]| sockets.iter().map(|socket| format!("{socket:?}")).collect::<Vec<_>>().join(", ");
-        println!("| Method | Path | Sockets | Action | Handler | Follows its container from |\n|---|---|---|---|---|---|");
-        for Route { method, path, sockets, action, handler, remote_sockets, .. } in ROUTES {
-            println!("| {method} | `{path}` | {} | {action:?} | {handler:?} | {} |", names(sockets), names(remote_sockets));
+        println!("| Method | Path | Sockets | Handler | Follows its container from |\n|---|---|---|---|---|");
+        for Route { method, path, sockets, handler, remote_sockets, .. } in ROUTES {
+            println!("| {method} | `{path}` | {} | {handler:?} | {} |", names(sockets), names(remote_sockets));
         }
     }
 
@@ -381,17 +313,11 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_a_row_needs_an_admin() {
+    fn a_request_without_a_row_reaches_only_the_engine_of_the_host() {
         for request in
             ["POST /plugins/pull", "GET /nodesx", "GET /events/x", "GET /containers/a/b/logs", "OPTIONS /volumes", "GET /", "GET "]
         {
-            assert_eq!(
-                [Host, Cluster, NodeStream].map(|socket| describe(socket, request)),
-                ["Admin Engine", "Admin Reject", "Admin Reject"]
-            );
-        }
-        for route in ROUTES.iter().filter(|route| route.method == "*" || route.path.ends_with("**")) {
-            assert_eq!(route.action, Admin, "{route:?}");
+            assert_eq!([Host, Cluster, NodeStream].map(|socket| describe(socket, request)), ["Engine", "Reject", "Reject"]);
         }
     }
 
@@ -417,7 +343,7 @@ mod tests {
                     true => documented.push(request),
                     // Only the API port serves the terminal.
                     false if path == "/exec/{id}/ws" => {}
-                    false => assert!(describe(Host, &request).trim_end_matches(" {id}").ends_with(" Manager"), "{request}"),
+                    false => assert_eq!(describe(Host, &request), "Manager", "{request}"),
                 }
             }
         }
@@ -436,29 +362,29 @@ mod tests {
     #[test]
     fn requests_find_their_rows() {
         for (socket, request, expected) in [
-            (Host, "HEAD /_ping", "Read Ping"),
-            (Host, "POST /_ping", "Admin Reject"),
-            (Host, "GET /swarm", "Admin Manager"),
-            (Host, "GET /swarm/init", "Admin Reject"),
-            (Host, "POST //swarm/init", "Admin Manager"),
-            (Cluster, "POST /swarm/leave", "Admin Reject"),
-            (Host, "POST /swarm/survey", "Admin Manager"),
-            (Host, "GET /services/web/logs", "Read Manager web"),
-            (Host, "GET /services/web/new", "Admin Manager"),
-            (Host, "GET /networks/a/connect", "Read Network a/connect"),
-            (Host, "POST /networks/a/b/connect", "Deploy Connect a/b"),
-            (Host, "POST /networks/connect", "Admin Engine"),
-            (Host, "GET /containers/nodes/top", "Exec Engine remote nodes"),
-            (Host, "GET /containers//web/attach/ws", "Exec Engine remote web"),
-            (Host, "GET /containers/web/db/json", "Read InspectContainer web/db"),
-            (Host, "POST /containers/web/start", "Deploy StartContainer web"),
-            (Cluster, "POST /containers/web/start", "Deploy StartContainer remote web"),
-            (NodeStream, "POST /containers/web/exec", "Exec Engine web"),
-            (NodeStream, "POST /images/create", "Admin Reject"),
-            (NodeStream, "GET /networks/a/b", "Admin Reject"),
-            (Cluster, "POST /images/create", "Admin Engine"),
-            (Cluster, "GET /images/team/swarm:1/json", "Read Merge(Inspection) team/swarm:1"),
-            (Cluster, "POST /commit", "Admin Reject"),
+            (Host, "HEAD /_ping", "Ping"),
+            (Host, "POST /_ping", "Reject"),
+            (Host, "GET /swarm", "Manager"),
+            (Host, "GET /swarm/init", "Reject"),
+            (Host, "POST //swarm/init", "Manager"),
+            (Cluster, "POST /swarm/leave", "Reject"),
+            (Host, "POST /swarm/survey", "Manager"),
+            (Host, "GET /services/web/logs", "Manager"),
+            (Host, "GET /services/web/new", "Manager"),
+            (Host, "GET /networks/a/connect", "Network a/connect"),
+            (Host, "POST /networks/a/b/connect", "Connect a/b"),
+            (Host, "POST /networks/connect", "Engine"),
+            (Host, "GET /containers/nodes/top", "Engine remote nodes"),
+            (Host, "GET /containers//web/attach/ws", "Engine remote web"),
+            (Host, "GET /containers/web/db/json", "InspectContainer web/db"),
+            (Host, "POST /containers/web/start", "StartContainer web"),
+            (Cluster, "POST /containers/web/start", "StartContainer remote web"),
+            (NodeStream, "POST /containers/web/exec", "Engine web"),
+            (NodeStream, "POST /images/create", "Reject"),
+            (NodeStream, "GET /networks/a/b", "Reject"),
+            (Cluster, "POST /images/create", "Engine"),
+            (Cluster, "GET /images/team/swarm:1/json", "Merge(Inspection) team/swarm:1"),
+            (Cluster, "POST /commit", "Reject"),
         ] {
             assert_eq!(describe(socket, request), expected, "{request}");
         }

@@ -3,10 +3,11 @@
 use super::helpers::ensure_image;
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
 use crate::error::CliResult;
-use crate::query::{Filters, escape};
+use crate::query::Filters;
 use crate::wait::require;
 use serde_json::json;
 use swarm_adopt::{DockerTask, EngineContainer, HELPER_LABEL, IdMap, ServicePlan, SlotVolume};
+use swarm_client::paths;
 
 const CONFLICT: u16 = 409;
 
@@ -20,7 +21,7 @@ pub(super) async fn prepare_data(hosts: &SwarmHosts, ids: &IdMap, service: &Serv
     on_each(with_tasks, async |host| hold_anonymous_volumes(host, service).await).await?;
     for SlotVolume { volume, slot, node } in &service.volumes {
         let node = ids.node(*node).map_err(|error| error.to_string())?;
-        let request = local.agent.post(&format!("/swarm/volumes/{}/adopt", escape(volume)));
+        let request = local.agent.post(&paths::adopt_volume(volume));
         let request = request.query("node", node.as_str()).query("slot", format!("{}.{slot}", service.spec.name));
         local.run_step(async { Ok(request.finish().await?) }).await?;
     }

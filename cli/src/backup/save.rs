@@ -18,6 +18,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
+use swarm_client::paths;
 use swarm_types::ClusterId;
 use tokio::time::{MissedTickBehavior, timeout};
 
@@ -65,7 +66,7 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
         let (path, cluster) = save_backup(cli, &recipients, &destination).await.map_err(failed)?;
         let removal = args.keep.map_or(Ok(()), |keep| destination.remove_old_backups(&cluster, &path, keep));
         print_line(&format!("Saved the swarm to {}.", path.display()))?;
-        if let Err(error) = cli.api.post_empty("/swarm/backup/saved", None::<&()>).await {
+        if let Err(error) = cli.api.post_empty(paths::RECORD_BACKUP, None::<&()>).await {
             warn(&format!("WARNING: The backup is complete, but the swarm could not record its time for the metrics: {error}"));
         }
         removal.map_err(|error| CliError::new(format!("could not remove old backups from {target}: {error}")))
@@ -98,7 +99,7 @@ async fn save_backup(cli: &Cli, recipients: &[Box<dyn Recipient>], destination: 
 
 async fn receive_stream(cli: &Cli, chunks_tx: SyncSender<io::Result<Bytes>>) -> CliResult {
     let stalled = |_| format!("the daemon sent no data for {STALL_TIMEOUT:?}");
-    let mut body = timeout(STALL_TIMEOUT, cli.api.post_stream("/swarm/backup")).await.map_err(stalled)??;
+    let mut body = timeout(STALL_TIMEOUT, cli.api.post_stream(paths::BACKUP)).await.map_err(stalled)??;
     while let Some(chunk) = timeout(STALL_TIMEOUT, body.next()).await.map_err(stalled)? {
         // A full queue blocks the runtime, which has no other work. A closed queue means that the writer has an error to report.
         if chunks_tx.send(Ok(chunk?)).is_err() {

@@ -6,6 +6,7 @@ use crate::error::CliResult;
 use crate::output::{print, print_line};
 use crate::query::escape;
 use crate::render::list::{choose_format, print_rows};
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::{NetworkDiagnosis, NodeDiagnosis};
 
@@ -43,7 +44,7 @@ pub(super) async fn diagnose(args: &DiagnoseArgs, invocation: &Invocation, cli: 
         [network] => format!("?network={}", escape(network)),
         _ => return Err(invocation.wrong_args("requires at most 1 argument")),
     };
-    let nodes: Vec<NodeDiagnosis> = cli.api.get(&format!("/swarm/networks/diagnose{query}")).await?;
+    let nodes: Vec<NodeDiagnosis> = cli.api.get(&format!("{}{query}", paths::DIAGNOSE_NETWORKS)).await?;
     match choose_format(args.format.as_deref(), "", false) {
         "json" => nodes.iter().try_for_each(|node| print_line(&serde_json::to_string(node).expect("a diagnosis is plain JSON"))),
         format => {

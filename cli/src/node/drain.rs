@@ -10,6 +10,7 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
 use crate::volume::moves::{follow_move, start_move};
 use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
+use swarm_client::paths;
 use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, volumes::VolumeUse};
 
 #[derive(clap::Args, Debug)]
@@ -46,16 +47,20 @@ pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
 }
 
 pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
-    for used in read_volume_uses(node, cli).await? {
-        let effect = if used.sticky { "stops, and cannot run on another node" } else { "starts on another node without that data" };
-        warn(&format!("WARNING: volume {} stays on {}: {} {effect}", used.volume, used.node, used.slot_name()));
-    }
+    let text = cli.api.find_permitted_text(&format!("{}?node={node}&limit=0", paths::read_summary("drain"))).await?;
+    let preview: serde_json::Value = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
+    let warnings: Vec<_> = match preview["Warnings"].as_array() {
+        Some(warnings) => warnings.iter().filter_map(|warning| warning.as_str().map(str::to_owned)).collect(),
+        // The preview of 0.1 has no warnings.
+        None => read_volume_uses(node, cli).await?.iter().map(VolumeUse::describe_drain).collect(),
+    };
+    warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
     Ok(())
 }
 
 /// Docker lacks the endpoint.
 pub(crate) async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
-    Ok(cli.api.find(&format!("/swarm/volume-uses?node={node}")).await?.unwrap_or_default())
+    Ok(cli.api.find(&format!("{}?node={node}", paths::LIST_VOLUME_USES)).await?.unwrap_or_default())
 }
 
 /// Succeeds only when the node has reported the end of all its tasks, so that a script may power the host off. SIGINT therefore keeps its

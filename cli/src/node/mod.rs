@@ -15,6 +15,7 @@ use crate::query::{Filters, escape};
 use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
 use crate::render::list::ListArgs;
 use crate::render::task_table::{TaskFlags, print_tasks};
+use swarm_client::paths;
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};
 
@@ -113,7 +114,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
             let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
-            let devices: Vec<_> = cli.api.find(&format!("/swarm/nodes/{}/devices", node.id)).await?.unwrap_or_default();
+            let devices: Vec<_> = cli.api.find(&paths::list_node_devices(node.id.as_str())).await?.unwrap_or_default();
             text.push_str(&pretty::describe_devices(&devices));
         }
         return print(&text);

@@ -7,10 +7,10 @@ use crate::output::{print_line, warn};
 use crate::render::list::print_rows;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::placement::{Rebalance, TaskMove, TaskMoveState};
 
-const PATH: &str = "/swarm/rebalance";
 const FORMATS: Formats = Formats { table: "table {{.Task}}\t{{.From}}\t{{.To}}", raw: None, raw_quiet: None, quiet: "{{.Task}}" };
 /// Each request makes a manager read all tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,12 +35,12 @@ pub(crate) struct RebalanceArgs {
 
 pub(super) async fn rebalance(args: &RebalanceArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let last: Rebalance = cli.api.get(PATH).await?;
+    let last: Rebalance = cli.api.get(paths::INSPECT_REBALANCE).await?;
     if args.cancel.unwrap_or_default() {
         if !last.is_running() {
             return print_line("No rebalance is running.");
         }
-        cli.api.delete(PATH).await?;
+        cli.api.delete(paths::CANCEL_REBALANCE).await?;
         return print_line("The rebalance is cancelled. The moves that have begun continue.");
     }
     let is_dry_run = args.dry_run.unwrap_or_default();
@@ -48,9 +48,9 @@ pub(super) async fn rebalance(args: &RebalanceArgs, invocation: &Invocation, cli
         print_line("A rebalance is already running.")?;
         last
     } else if is_dry_run {
-        cli.api.get(&format!("{PATH}/plan")).await?
+        cli.api.get(paths::PLAN_REBALANCE).await?
     } else {
-        cli.api.post(PATH, &serde_json::json!({})).await?
+        cli.api.post(paths::START_REBALANCE, &serde_json::json!({})).await?
     };
     print_plan(&plan)?;
     if plan.moves.is_empty() {
@@ -113,7 +113,7 @@ async fn follow(planned: &[TaskMove], cli: &Cli) -> CliResult {
 async fn fetch_status(cli: &Cli) -> CliResult<Rebalance> {
     let start = Instant::now();
     loop {
-        let failure = match tokio::time::timeout(OUTAGE_MAX, cli.api.client().get(PATH).unversioned().fetch()).await {
+        let failure = match tokio::time::timeout(OUTAGE_MAX, cli.api.client().get(paths::INSPECT_REBALANCE).unversioned().fetch()).await {
             Ok(Ok(status)) => return Ok(status),
             Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error() && status != 429) => return Err(error.into()),
             Ok(Err(error)) => CliError::from(error),

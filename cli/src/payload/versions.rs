@@ -4,6 +4,7 @@ use super::kind::PayloadKind;
 use crate::cli::{Cli, decode};
 use crate::error::CliResult;
 use std::collections::BTreeMap;
+use swarm_client::paths;
 use swarm_types::deploy::PayloadUsage;
 
 /// The usage by id. An object without an entry is at version 1 and unused.
@@ -13,7 +14,7 @@ pub(super) struct VersionList(BTreeMap<String, PayloadUsage>);
 impl VersionList {
     /// The list is empty on Docker Swarm, and behind a proxy that permits only Docker's paths.
     pub(super) async fn fetch(kind: PayloadKind, cli: &Cli) -> CliResult<Self> {
-        let path = if kind == PayloadKind::Secret { "/swarm/secret-versions" } else { "/swarm/config-versions" };
+        let path = if kind == PayloadKind::Secret { paths::LIST_SECRET_VERSIONS } else { paths::LIST_CONFIG_VERSIONS };
         let Some(text) = cli.api.find_permitted_text(path).await? else { return Ok(Self::default()) };
         let list: Vec<PayloadUsage> = decode(text.as_bytes())?;
         Ok(Self(list.into_iter().map(|usage| (usage.id.clone(), usage)).collect()))

@@ -1,6 +1,7 @@
 //! Reads and describes the canary of a service.
 
 use crate::{cli::Cli, error::CliResult, render::image};
+use swarm_client::paths;
 use swarm_types::{
     Service, UpdateState,
     canary::CanaryPolicy,
@@ -13,7 +14,7 @@ pub(crate) async fn read_canary(service: &Service, cli: &Cli) -> CliResult<Optio
     if !is_updating || CanaryPolicy::of(&service.spec).count == 0 {
         return Ok(None);
     }
-    Ok(cli.api.find(&format!("/swarm/services/{}/canary", service.id)).await?.flatten())
+    Ok(cli.api.find(&paths::inspect_canary(service.id.as_str())).await?.flatten())
 }
 
 /// Returns the section of `service inspect --pretty`.

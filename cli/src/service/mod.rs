@@ -33,6 +33,7 @@ use crate::render::list::ListArgs;
 use crate::render::task_table::TaskFlags;
 use crate::revisions::{self, DiffArgs, HistoryArgs};
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
+use swarm_client::paths;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum ServiceCommand {
@@ -251,8 +252,8 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Run(args) => runs::run(&args, invocation, cli).await,
         ServiceCommand::Runs(args) => runs::runs(&args, invocation, cli).await,
-        ServiceCommand::Suspend(args) => runs::switch("suspend", &args, invocation, cli).await,
-        ServiceCommand::Resume(args) => runs::switch("resume", &args, invocation, cli).await,
+        ServiceCommand::Suspend(args) => runs::switch(paths::suspend_job, &args, invocation, cli).await,
+        ServiceCommand::Resume(args) => runs::switch(paths::resume_job, &args, invocation, cli).await,
         ServiceCommand::Promote(args) => update::promote(args.wait, invocation.one_arg(&args.services)?, cli).await,
         ServiceCommand::Rollback(args) => {
             let service = invocation.one_arg(&args.services)?;

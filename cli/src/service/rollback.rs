@@ -6,7 +6,7 @@ use super::update::StoredService;
 use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
-use crate::query::escape;
+use swarm_client::paths;
 
 /// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
@@ -18,7 +18,7 @@ pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliRe
 }
 
 pub(super) async fn restore_revision(wait: WaitFlags, service: &str, revision: u64, cli: &Cli) -> CliResult {
-    cli.api.post_and_warn(&format!("/swarm/services/{}/rollback?to={revision}", escape(service)), &()).await?;
+    cli.api.post_and_warn(&format!("{}?to={revision}", paths::roll_back_service(service)), &()).await?;
     print_line(service)?;
     progress::wait(service, wait, cli).await
 }

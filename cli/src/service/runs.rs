@@ -15,6 +15,7 @@ use crate::{
     times::to_seconds_text,
 };
 use std::time::{Duration, Instant, SystemTime};
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
 use swarm_types::schedule::{RunState, RunStatus, RunTask, ScheduleStatus, StartedRun, format_duration};
 use swarm_types::{Service, Task, TaskState, Timestamp};
@@ -55,12 +56,12 @@ pub(crate) struct SuspendArgs {
     services: Vec<String>,
 }
 
-/// `action` is `suspend` or `resume`.
-pub(super) async fn switch(action: &str, args: &SuspendArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+/// Suspends or resumes the jobs.
+pub(super) async fn switch(path_of: fn(&str) -> String, args: &SuspendArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.at_least_one_arg(&args.services)?;
     let mut failures = Vec::new();
     for name in &args.services {
-        match cli.api.post_empty(&format!("/swarm/services/{}/{action}", escape(name)), None::<&()>).await {
+        match cli.api.post_empty(&path_of(name), None::<&()>).await {
             Ok(()) => print_line(name)?,
             Err(error) => failures.push(error),
         }
@@ -72,7 +73,7 @@ pub(super) async fn switch(action: &str, args: &SuspendArgs, invocation: &Invoca
 pub(super) async fn run(args: &RunArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let service: Service = cli.api.get(&format!("/services/{}", escape(invocation.one_arg(&args.services)?))).await?;
     let name = &service.spec.name;
-    let StartedRun { number } = cli.api.post(&format!("/swarm/services/{}/run", service.id), &()).await?;
+    let StartedRun { number } = cli.api.post(&paths::start_run(service.id.as_str()), &()).await?;
     print_line(&number.to_string())?;
     if args.detach == Some(true) {
         return Ok(());
@@ -97,7 +98,7 @@ async fn wait_for_end(service: &Service, number: u64, cli: &Cli) -> CliResult<Ru
     let mut answered_at = start;
     let mut reported = String::new();
     loop {
-        match cli.api.find::<ScheduleStatus>(&format!("/swarm/services/{}/runs", service.id)).await {
+        match cli.api.find::<ScheduleStatus>(&paths::list_runs(service.id.as_str())).await {
             Ok(None) => return Err(CliError::new(format!("service {} was removed during run {number}", service.spec.name))),
             Ok(Some(status)) => {
                 answered_at = Instant::now();

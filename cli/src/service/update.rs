@@ -12,6 +12,7 @@ use crate::output::{print_line, warn};
 use crate::query::escape;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use swarm_client::paths;
 use swarm_engine_api::decode_value;
 use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, canary::CanaryPolicy};
 
@@ -104,7 +105,7 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
 }
 
 pub(super) async fn promote(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
-    cli.api.post_empty(&format!("/swarm/services/{}/promote", escape(service)), None::<&()>).await?;
+    cli.api.post_empty(&paths::promote_canary(service), None::<&()>).await?;
     print_line(service)?;
     progress::wait_for(WaitGoal::Verdict, service, wait, cli).await
 }

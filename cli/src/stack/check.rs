@@ -5,10 +5,10 @@ use super::images::CONCURRENT_QUERIES_MAX;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
-use crate::query::stack_path;
 use crate::service::pin::query_distribution;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
+use swarm_client::paths;
 use swarm_compose::Stack;
 use swarm_types::access::{Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations};
 use swarm_types::host_access::{HostOption, StackHostAccess};
@@ -16,8 +16,8 @@ use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
 pub(super) async fn check(stack: &Stack, name: &str, cli: &Cli) -> CliResult {
-    let mut violations: Vec<Violation> = endpoint::post(name, "check", &to_request(stack), cli).await?;
-    let status: Option<StackStatus> = cli.api.find(&stack_path(name)).await?;
+    let mut violations: Vec<Violation> = endpoint::post(&paths::check_stack(name), &to_request(stack), cli).await?;
+    let status: Option<StackStatus> = cli.api.find(&paths::inspect_stack(name)).await?;
     let grants = status.and_then(|status| status.policy).map(|policy| policy.grants).unwrap_or_default();
     // The manager would refuse to ask a registry without a grant.
     let is_refused =

@@ -8,6 +8,7 @@ use crate::command_line::values;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::service::flags::parse;
+use swarm_client::paths;
 use swarm_types::deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, RollbackScope};
 
 #[derive(clap::Args, Debug)]
@@ -65,12 +66,12 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
     };
     let request =
         DeployRequest { rollback: args.rollback.unwrap_or_default(), timeout_seconds: args.timeout.unwrap_or_default(), ..request };
-    report(endpoint::post(name, "deploy", &request, cli).await?, &args.wait, name, cli).await
+    report(endpoint::post(&paths::deploy_stack(name), &request, cli).await?, &args.wait, name, cli).await
 }
 
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
     let query = args.to.map(|number| format!("?to={number}")).unwrap_or_default();
-    report(endpoint::post(name, &format!("rollback{query}"), &(), cli).await?, &args.wait, name, cli).await
+    report(endpoint::post(&(paths::roll_back_stack(name) + &query), &(), cli).await?, &args.wait, name, cli).await
 }
 
 async fn report(started: DeployStarted, flags: &StackWaitFlags, name: &str, cli: &Cli) -> CliResult {

@@ -2,18 +2,9 @@
 
 use crate::cli::{Cli, explain_missing_endpoint};
 use crate::error::CliResult;
-use crate::query::stack_path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// `endpoint` is the last part of the path, with the query.
-pub(super) async fn post<T: DeserializeOwned>(stack: &str, endpoint: &str, body: &impl Serialize, cli: &Cli) -> CliResult<T> {
-    cli.api
-        .client()
-        .post(&format!("{}/{endpoint}", stack_path(stack)))
-        .unversioned()
-        .json(body)
-        .fetch()
-        .await
-        .map_err(explain_missing_endpoint)
+pub(super) async fn post<T: DeserializeOwned>(path: &str, body: &impl Serialize, cli: &Cli) -> CliResult<T> {
+    cli.api.client().post(path).unversioned().json(body).fetch().await.map_err(explain_missing_endpoint)
 }

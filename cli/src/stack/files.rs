@@ -3,10 +3,10 @@
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
-use crate::query::stack_path;
 use crate::service::environment::{open_error, process_variable};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use swarm_client::paths;
 use swarm_compose::{LoadOptions, Project, Source, Stack, decode_text, load};
 use swarm_types::deploy::StackSource;
 use swarm_types::host_access::{HostOption, StackHostAccess};
@@ -41,7 +41,7 @@ impl FileFlags {
         let sources = self.read_sources()?;
         let mut project = self.merge(&sources, true)?;
         if project.has_host_keys() {
-            project.host_options = select_options(cli.api.find(&format!("{}/host-access", stack_path(name))).await?.unwrap_or_default());
+            project.host_options = select_options(cli.api.find(&paths::inspect_stack_host_access(name)).await?.unwrap_or_default());
         }
         let stack = project.stack(name, &load_options(&[])).map_err(|error| CliError::new(error.to_string()))?;
         stack.warnings.iter().for_each(|warning| warn(warning));

@@ -6,6 +6,7 @@ use crate::error::CliResult;
 use crate::query::Filters;
 use crate::render::list::{choose_format, print_rows};
 use std::collections::BTreeMap;
+use swarm_client::paths;
 use swarm_compose::NAMESPACE_LABEL;
 use swarm_template::{Formats, Header, Row, natural};
 use swarm_types::{Service, access::StackStatus};
@@ -14,7 +15,7 @@ const FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}", raw:
 const QUOTA_FORMATS: Formats = Formats { table: "table {{.Name}}\t{{.Services}}\t{{.Quota}}", ..FORMATS };
 
 pub(super) async fn ls(format: Option<&str>, all: bool, cli: &Cli) -> CliResult {
-    let mut stacks: Vec<StackStatus> = match cli.api.find_permitted_text("/swarm/stacks").await? {
+    let mut stacks: Vec<StackStatus> = match cli.api.find_permitted_text(paths::LIST_STACKS).await? {
         Some(json) => decode(json.as_bytes())?,
         None => count_services(cli).await?,
     };

@@ -21,7 +21,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
-use crate::query::{Filters, stack_path, with_stack_filter};
+use crate::query::{Filters, with_stack_filter};
 use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::task_table::{TaskFlags, print_tasks};
 use crate::revisions::{self, DiffArgs, HistoryArgs};
@@ -31,6 +31,7 @@ use files::FileFlags;
 use grant::GrantArgs;
 use plan::PlanArgs;
 use quota::QuotaArgs;
+use swarm_client::paths;
 use swarm_compose::LoadOptions;
 use swarm_types::{Task, access::StackPolicyUpdate};
 
@@ -203,11 +204,11 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         StackCommand::Quota(args) => update_policy(&args.stacks, args.to_update(), invocation, cli).await,
         StackCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.stacks)?;
-            print_objects(&args.flags, args.stacks.iter().map(|stack| stack_path(stack)), pretty::pretty, cli).await
+            print_objects(&args.flags, args.stacks.iter().map(|stack| paths::inspect_stack(stack)), pretty::pretty, cli).await
         }
         StackCommand::Reset(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
-            cli.api.delete_each(&args, stack_path).await
+            cli.api.delete_each(&args, paths::reset_stack).await
         }
     }
 }
@@ -217,7 +218,7 @@ async fn update_policy(args: &[String], update: StackPolicyUpdate, invocation: &
     if !invocation.has_flags {
         return Err(invocation.flag_error(&format!("specify a flag; 'swarm stack inspect --pretty {stack}' shows the current values")));
     }
-    cli.api.post_and_warn(&format!("{}/update", stack_path(stack)), &update).await?;
+    cli.api.post_and_warn(&paths::update_stack(stack), &update).await?;
     print_line(stack)
 }
 

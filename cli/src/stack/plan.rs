@@ -8,6 +8,7 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::revisions::print_changes;
 use std::path::PathBuf;
+use swarm_client::paths;
 use swarm_types::deploy::{ObjectAction, StackPlan};
 
 /// The exit code of a plan with changes.
@@ -43,7 +44,7 @@ fn parse_format(text: &str) -> Result<PlanFormat, &'static str> {
 
 pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     let prepared = args.request.prepare(name, false, cli).await?;
-    let plan: StackPlan = endpoint::post(name, "plan", &prepared.request, cli).await?;
+    let plan: StackPlan = endpoint::post(&paths::plan_stack(name), &prepared.request, cli).await?;
     match args.format.unwrap_or(PlanFormat::Text) {
         PlanFormat::Text => print_text(&plan, name)?,
         PlanFormat::Json => print_line(&serde_json::to_string(&plan).map_err(|error| error.to_string())?)?,

@@ -7,6 +7,7 @@ use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::{Filters, with_stack_filter};
 use std::time::Duration;
+use swarm_client::paths;
 use swarm_types::deploy::ObjectChange;
 use swarm_types::{Task, TaskState};
 
@@ -22,7 +23,7 @@ pub(super) async fn rm(stacks: &[String], detach: bool, cli: &Cli) -> CliResult 
 }
 
 async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
-    let removed: Vec<ObjectChange> = endpoint::post(stack, "remove", &(), cli).await?;
+    let removed: Vec<ObjectChange> = endpoint::post(&paths::remove_stack(stack), &(), cli).await?;
     if removed.is_empty() {
         warn(&nothing_found(stack));
         return Ok(());

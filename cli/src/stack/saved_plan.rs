@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::Path;
+use swarm_client::paths;
 use swarm_compose::SecretSource;
 use swarm_types::deploy::{DeployRequest, ObjectChange, StackPlan};
 
@@ -72,7 +73,7 @@ impl SavedPlan {
             return Err("the plan was made with registry credentials: log in, and add --with-registry-auth".into());
         }
         let base = request.base.take();
-        let current: StackPlan = endpoint::post(&stack, "plan", &request, cli).await?;
+        let current: StackPlan = endpoint::post(&paths::plan_stack(&stack), &request, cli).await?;
         if base != Some(current.base) {
             return Err(format!("stack {stack} has changed since the plan was made: run 'swarm stack plan' again").into());
         }

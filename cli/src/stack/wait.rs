@@ -4,11 +4,11 @@ use super::progress::DeploymentScreen;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, terminal_size, warn};
-use crate::query::stack_path;
 use crate::service::progress::fetch_failure_report;
 use crate::wait::OUTAGE_MAX;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use swarm_client::paths;
 use swarm_types::deploy::{Deployment, Outcome, ServicePhase};
 use swarm_types::{Task, TaskId};
 use tokio::signal::unix::{SignalKind, signal};
@@ -69,7 +69,7 @@ impl DeploymentWait<'_> {
 
     /// Repeats the request during an outage.
     async fn fetch_deployment(&mut self) -> CliResult<Deployment> {
-        let path = format!("{}/deployment?number={}", stack_path(self.stack), self.number);
+        let path = format!("{}?number={}", paths::inspect_deployment(self.stack), self.number);
         let start = Instant::now();
         loop {
             let failure = match tokio::time::timeout(REQUEST_TIMEOUT, self.cli.api.client().get(&path).unversioned().fetch()).await {

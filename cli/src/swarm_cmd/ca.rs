@@ -8,6 +8,7 @@ use crate::output::{print, print_line, print_raw, terminal_width};
 use crate::service::flags::parse::duration;
 use crate::service::progress::{ProgressMessage, Screen};
 use std::time::Duration;
+use swarm_client::paths;
 use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -51,7 +52,7 @@ fn pem_file(path: &str) -> Result<String, String> {
 pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
     if args.renew_expired {
-        cli.api.post_empty("/swarm/renew-expired", None::<&()>).await?;
+        cli.api.post_empty(paths::RENEW_EXPIRED, None::<&()>).await?;
         return print_line("This manager renews the expired certificates of the swarm's nodes for one hour. They return by themselves.");
     }
     let swarm: Swarm = cli.api.get("/swarm").await?;

@@ -4,6 +4,7 @@ use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::print_line;
+use swarm_client::paths;
 use swarm_types::JoinRequest;
 
 #[derive(clap::Args, Debug)]
@@ -37,6 +38,6 @@ pub(crate) async fn reconnect(args: ReconnectArgs, invocation: &Invocation, cli:
     if request == JoinRequest::default() {
         return Err(invocation.wrong_args("requires a manager or at least 1 address flag"));
     }
-    cli.api.post_empty("/swarm/reconnect", Some(&request)).await?;
+    cli.api.post_empty(paths::RECONNECT, Some(&request)).await?;
     print_line("This node is reconnecting to its swarm.")
 }

@@ -8,6 +8,7 @@ use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::print;
+use swarm_client::paths;
 use swarm_types::{NodeId, Swarm};
 
 #[derive(clap::Args, Debug)]
@@ -31,7 +32,7 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
     ];
     // The request starts after the whole file is verified, so a damaged file changes nothing on the host.
     let stream = backup::load_file(path, &args.decryption).map_err(|error| error.context(path))?;
-    let node: NodeId = cli.api.post_bytes("/swarm/restore", &query, stream).await.map_err(suggest_advertise_addr)?;
+    let node: NodeId = cli.api.post_bytes(paths::RESTORE, &query, stream).await.map_err(suggest_advertise_addr)?;
     print(&format!("Swarm restored: current node ({node}) is now a manager.\n\n"))?;
     print_first_manager_instructions(cli, &node).await?;
     let swarm: Swarm = cli.api.get("/swarm").await?;

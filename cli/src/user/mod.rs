@@ -9,10 +9,10 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::CliResult;
 use crate::output::{print, print_line};
-use crate::query::escape;
 use crate::render::inspect::{InspectFlags, print_objects};
 use crate::render::list::FORMAT_HELP;
 use credential::CredentialFlags;
+use swarm_client::paths;
 use swarm_types::access::{CredentialRequest, Right, Rights, User, UserCreate, UserRole};
 
 const ROLE_HELP: &str = "Role of the user:
@@ -130,28 +130,24 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
         UserCommand::Create(args) => create(args, invocation, cli).await,
         UserCommand::Inspect(args) => {
             invocation.at_least_one_arg(&args.users)?;
-            print_objects(&args.flags, args.users.iter().map(|name| user_path(name)), show::pretty, cli).await
+            print_objects(&args.flags, args.users.iter().map(|name| paths::inspect_user(name)), show::pretty, cli).await
         }
         UserCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
-            let users: Vec<User> = cli.api.get("/swarm/users").await?;
+            let users: Vec<User> = cli.api.get(paths::LIST_USERS).await?;
             show::print_users(&users, args.format.as_deref(), args.quiet.unwrap_or_default())
         }
         UserCommand::Rm(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;
-            cli.api.delete_each(&args, user_path).await
+            cli.api.delete_each(&args, paths::remove_user).await
         }
         UserCommand::Rotate(args) => {
-            let path = format!("{}/rotate", user_path(invocation.one_arg(&args.users)?));
+            let path = paths::rotate_user(invocation.one_arg(&args.users)?);
             let request = CredentialRequest { keep: args.keep.unwrap_or_default(), ..args.credential.to_request() };
             args.credential.issue(&path, &request, invocation, cli).await
         }
         UserCommand::Update(args) => update(&args, invocation, cli).await,
     }
-}
-
-fn user_path(name: &str) -> String {
-    format!("/swarm/users/{}", escape(name))
 }
 
 async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -163,7 +159,7 @@ async fn create(args: CreateArgs, invocation: &Invocation, cli: &Cli) -> CliResu
     }
     let rights = Rights { role, cluster, stacks: args.stack.into_iter().collect(), allow: args.allow.into_iter().collect() };
     let request = UserCreate { name, rights, credential: args.credential.to_request() };
-    args.credential.issue("/swarm/users/create", &request, invocation, cli).await
+    args.credential.issue(paths::CREATE_USER, &request, invocation, cli).await
 }
 
 async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -171,9 +167,9 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     if !invocation.has_flags {
         return print(&invocation.help);
     }
-    let user: User = cli.api.get(&user_path(name)).await?;
+    let user: User = cli.api.get(&paths::inspect_user(name)).await?;
     let rights = merge_rights(user.rights, args).map_err(|error| error.context(&format!("user {name}")))?;
-    cli.api.post_and_warn(&format!("{}/update?version={}", user_path(user.id.as_str()), user.version.index), &rights).await?;
+    cli.api.post_and_warn(&format!("{}?version={}", paths::update_user(user.id.as_str()), user.version.index), &rights).await?;
     print_line(name)
 }
 

@@ -6,6 +6,7 @@ use crate::error::CliResult;
 use crate::output::{print_line, print_to_stderr};
 use crate::query::Filters;
 use anstyle::Style;
+use swarm_client::paths;
 use swarm_types::access::{LoginLink, LoginLinkRequest};
 
 pub(crate) const EXAMPLES: &str = "swarm ui\nswarm ui --user ann\nswarm ui --logout";
@@ -31,11 +32,11 @@ pub(crate) async fn run(args: &UiArgs, invocation: &Invocation, cli: &Cli) -> Cl
     invocation.no_args(&args.args)?;
     let user = args.user.clone().unwrap_or_default();
     if args.logout.unwrap_or_default() {
-        cli.api.delete(&Filters::default().url("/swarm/sessions", &[("user", &user)])).await?;
+        cli.api.delete(&Filters::default().url(paths::REMOVE_SESSIONS, &[("user", &user)])).await?;
         let owner = args.user.as_ref().map_or("your browsers".to_owned(), |name| format!("browsers of {name}"));
         return print_line(&format!("Logged out all {owner}."));
     }
-    let link: LoginLink = cli.api.post("/swarm/login-links", &LoginLinkRequest { user }).await?;
+    let link: LoginLink = cli.api.post(paths::CREATE_LOGIN_LINK, &LoginLinkRequest { user }).await?;
     let url = link.urls.first().ok_or("the manager knows no address of the API port; set one with `swarm update --api-host`")?;
     match (&cli.tls_address, url.rsplit_once("/ui/")) {
         (Some(address), Some((_, rest))) if !link.uses_proxy && is_api_port(cli).await? => {
@@ -53,5 +54,5 @@ pub(crate) async fn run(args: &UiArgs, invocation: &Invocation, cli: &Cli) -> Cl
 
 /// An agent can listen with TLS too, and has no web UI.
 async fn is_api_port(cli: &Cli) -> CliResult<bool> {
-    Ok(cli.api.find_text("/swarm/session").await?.is_some())
+    Ok(cli.api.find_text(paths::INSPECT_SESSION).await?.is_some())
 }

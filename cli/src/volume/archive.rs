@@ -4,14 +4,13 @@ use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn, write_bytes};
-use crate::query::escape;
 use crate::service::flags::parse;
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read, Write as _};
 use std::path::{Path, PathBuf};
-use swarm_client::RequestBuilder;
+use swarm_client::{RequestBuilder, paths};
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -52,7 +51,7 @@ struct ImportResponse {
 
 pub(super) async fn export(args: &ExportArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [volume] = &args.volumes[..] else { return Err(invocation.wrong_args("requires 1 argument")) };
-    let request = new_request(volume, "export", args.node.as_deref(), cli).await?;
+    let request = new_request(&paths::export_volume(volume), args.node.as_deref(), cli).await?;
     let Some(path) = args.output.as_deref().filter(|path| *path != "-") else {
         if io::stdout().is_terminal() {
             return Err("the archive is binary; use -o or redirect the output".into());
@@ -90,7 +89,7 @@ pub(super) async fn import(args: &ImportArgs, invocation: &Invocation, cli: &Cli
         None if io::stdin().is_terminal() => return Err("the archive is missing; use -i or redirect the input".into()),
         None => Box::new(io::stdin()),
     };
-    let request = new_request(volume, "import", args.node.as_deref(), cli).await?;
+    let request = new_request(&paths::import_volume(volume), args.node.as_deref(), cli).await?;
     let request = request.query("labels", serde_json::json!(parse::pairs(&args.label)).to_string());
     let mut chunks_rx = read_in_background(input);
     let chunks = stream::poll_fn(move |context| chunks_rx.poll_recv(context));
@@ -114,7 +113,7 @@ fn read_in_background(mut input: Box<dyn Read + Send>) -> mpsc::Receiver<io::Res
     chunks_rx
 }
 
-async fn new_request(volume: &str, operation: &str, node: Option<&str>, cli: &Cli) -> CliResult<RequestBuilder> {
+async fn new_request(path: &str, node: Option<&str>, cli: &Cli) -> CliResult<RequestBuilder> {
     let node = cli.api.resolve_self(node.unwrap_or_default()).await?;
-    Ok(cli.api.client().post(&format!("/swarm/volumes/{}/{operation}", escape(volume))).query("node", node))
+    Ok(cli.api.client().post(path).query("node", node))
 }

@@ -8,6 +8,7 @@ use crate::query::Filters;
 use crate::render::list::{ListFlags, print_rows};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use swarm_client::paths;
 use swarm_template::{Formats, Header, Row, human, natural};
 
 const HOST_FORMATS: Formats = Formats {
@@ -53,7 +54,7 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
     let filters = Filters::from_flags(&flags.filter);
     let mut of_cluster = None;
     if *local != Some(true) && cli.api.is_manager().await? {
-        let path = filters.url("/swarm/volumes", &[("size", if flags.is_quiet() { "false" } else { "true" })]);
+        let path = filters.url(paths::LIST_CLUSTER_VOLUMES, &[("size", if flags.is_quiet() { "false" } else { "true" })]);
         let add_hint = |error| CliError::new(format!("{error}\n--local lists the volumes of this host."));
         // A manager of Docker Swarm lacks the endpoint.
         of_cluster = cli.api.find::<VolumeList>(&path).await.map_err(add_hint)?;

@@ -14,6 +14,7 @@ use crate::query::escape;
 use crate::render::inspect::{InspectFormat, InspectOutput};
 use crate::render::list::INSPECT_FORMAT_HELP;
 use crate::service::flags::parse;
+use swarm_client::paths;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum VolumeCommand {
@@ -109,12 +110,12 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         }
         VolumeCommand::Rm { force, node, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
-            let (prefix, query) = match node {
-                Some(node) => ("/swarm", format!("&node={}", escape(&cli.api.resolve_self(&node).await?))),
-                None => ("", String::new()),
+            let (path_of, query): (fn(&str) -> String, _) = match node {
+                Some(node) => (paths::remove_volume_copy, format!("&node={}", escape(&cli.api.resolve_self(&node).await?))),
+                None => (|name| format!("/volumes/{}", escape(name)), String::new()),
             };
             let force = force.unwrap_or_default();
-            cli.api.delete_each(&volumes, |name| format!("{prefix}/volumes/{}?force={force}{query}", escape(name))).await
+            cli.api.delete_each(&volumes, |name| format!("{}?force={force}{query}", path_of(name))).await
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::output::{print_line, print_raw, warn};
 use crate::query::escape;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
 use std::time::{Duration, Instant};
+use swarm_client::paths;
 use swarm_template::human;
 use swarm_types::volumes::{MovePhase, VolumeMoveStatus};
 
@@ -30,7 +31,7 @@ pub(crate) struct MoveArgs {
 
 pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     if args.cancel.unwrap_or_default() {
-        let path = format!("/swarm/volumes/{}/cancel-move", escape(invocation.one_arg(&args.names)?));
+        let path = paths::cancel_volume_move(invocation.one_arg(&args.names)?);
         let status = wait_for_end(cli.api.post(&path, &()).await?, |_| Ok(()), cli).await?;
         return print_line(&format!("Cancelled the move of {}. The data stays on {}.", status.volumes.join(", "), status.source));
     }
@@ -41,7 +42,7 @@ pub(super) async fn run(args: &MoveArgs, invocation: &Invocation, cli: &Cli) -> 
 
 /// The scheduler chooses the target if `to` is empty.
 pub(crate) async fn start_move(volume: &str, from: &str, to: &str, cli: &Cli) -> CliResult<VolumeMoveStatus> {
-    let path = format!("/swarm/volumes/{}/move?from={}&to={}", escape(volume), escape(from), escape(to));
+    let path = format!("{}?from={}&to={}", paths::move_volume(volume), escape(from), escape(to));
     let status: VolumeMoveStatus = cli.api.post(&path, &()).await?;
     print_line(&format!("Moving {} from {} to {}", status.volumes.join(", "), status.source, status.target))?;
     Ok(status)
@@ -69,7 +70,7 @@ async fn wait_for_end(
     let mut responded_at = Instant::now();
     while !status.phase.is_terminal() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        match cli.api.get::<Vec<VolumeMoveStatus>>("/swarm/volume-moves").await {
+        match cli.api.get::<Vec<VolumeMoveStatus>>(paths::LIST_VOLUME_MOVES).await {
             Ok(moves) => {
                 responded_at = Instant::now();
                 status = moves.into_iter().find(|other| other.id == status.id).ok_or("the swarm no longer lists the move")?;

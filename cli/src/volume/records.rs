@@ -5,6 +5,7 @@ use crate::command_line::Invocation;
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::query::escape;
+use swarm_client::paths;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ForgetArgs {
@@ -26,7 +27,7 @@ pub(crate) struct AdoptArgs {
 
 pub(super) async fn forget(args: &ForgetArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let volume = invocation.one_arg(&args.names)?;
-    let path = format!("/swarm/volumes/{}/forget?node={}", escape(volume), escape(args.node.as_deref().unwrap_or_default()));
+    let path = format!("{}?node={}", paths::forget_volume(volume), escape(args.node.as_deref().unwrap_or_default()));
     cli.api.post_empty(&path, None::<&()>).await?;
     print_line(volume)
 }
@@ -34,8 +35,6 @@ pub(super) async fn forget(args: &ForgetArgs, invocation: &Invocation, cli: &Cli
 pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [volume, node] = &args.names[..] else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let from = args.from.as_deref().unwrap_or_default();
-    cli.api
-        .post_empty(&format!("/swarm/volumes/{}/adopt?node={}&from={}", escape(volume), escape(node), escape(from)), None::<&()>)
-        .await?;
+    cli.api.post_empty(&format!("{}?node={}&from={}", paths::adopt_volume(volume), escape(node), escape(from)), None::<&()>).await?;
     print_line(volume)
 }

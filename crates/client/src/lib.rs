@@ -11,6 +11,7 @@ mod connect;
 mod context;
 mod endpoint;
 mod error;
+pub mod paths;
 mod request;
 mod resolve;
 mod response;

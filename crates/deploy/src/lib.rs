@@ -22,5 +22,5 @@ pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, stack_history, stack_source,
 };
 pub use order::{OrderError, deploy_order};
-pub use plan::{count_tasks, describe_removal, describe_service};
+pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use service_history::{diff_service_revisions, restored_spec};

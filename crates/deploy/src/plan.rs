@@ -3,12 +3,12 @@
 use crate::{diff_services, needs_retry};
 use std::collections::BTreeSet;
 use swarm_access::View;
-use swarm_planner::{canary_policy, is_desired, is_suspended, is_up_to_date, replicas, runs_on_update};
+use swarm_planner::{UpdateSettings, canary_policy, is_desired, is_suspended, is_up_to_date, replicas, runs_on_update, service_status};
 use swarm_state::{Service, State};
 use swarm_types::{
-    Extensions, ROUTE_LABEL, ServiceSpec,
+    Extensions, ROUTE_LABEL, ServiceId, ServiceSpec,
     access::API_LABEL,
-    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions},
+    deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan},
     host_access::HostOption,
     sidecar::{SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, is_sidecar, primary_name},
 };
@@ -43,6 +43,24 @@ pub fn describe_service(before: &State, after: &View, new: &Service) -> Option<O
     Some(ObjectChange { effect: describe_update(&after.state, old, new, &fields), fields, ..change })
 }
 
+/// Describes the update of a single service, with its pace.
+#[must_use]
+pub fn plan_update(before: &State, after: &View, id: ServiceId) -> StackPlan {
+    let mut plan = StackPlan::default();
+    let Some(new) = after.state.service(id) else { return plan };
+    let Some(mut change) = describe_service(before, after, new) else { return plan };
+    let outdated = count_outdated(&after.state, new);
+    if outdated > 0 && new.job.is_none() && new.canary.is_none() {
+        let UpdateSettings { parallelism, start_first, .. } = UpdateSettings::of(new);
+        let at_once = outdated.min(parallelism as u64);
+        let order = if start_first { "A new task starts before the old one stops" } else { "An old task stops before the new one starts" };
+        change.effect += &if outdated == 1 { format!(". {order}") } else { format!(". {order}, {at_once} at a time") };
+        let stops_all = !start_first && (1..=at_once).contains(&service_status(&after.state, new).running_tasks);
+        plan.warnings.extend(stops_all.then(|| "The service is unavailable until a new task runs.".to_owned()));
+    }
+    StackPlan { changes: vec![change], ..plan }
+}
+
 /// Describes a service of `state` that is pruned.
 #[must_use]
 pub fn describe_removal(state: &State, service: &Service) -> ObjectChange {
@@ -74,8 +92,7 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
     if new.job != old.job {
         return format!("runs the job again, because {}", explain(fields).as_deref().unwrap_or("its spec changes"));
     }
-    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
-    let mut outdated = tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64;
+    let mut outdated = count_outdated(state, new);
     let mut effects = Vec::new();
     if new.current.spec.mode.replicated.is_some() && !is_sidecar(&new.current.spec.labels) {
         let [from, to] = [old, new].map(replicas);
@@ -93,6 +110,11 @@ fn describe_update(state: &State, old: &Service, new: &Service, fields: &[FieldC
         (_, None) => replacement,
     });
     effects.join(" and ")
+}
+
+fn count_outdated(state: &State, new: &Service) -> u64 {
+    let tasks = state.tasks_of_service(new.id).filter(|task| is_desired(task) && !task.canary && !is_up_to_date(state, task));
+    tasks.map(|task| (task.slot, task.node_id.filter(|_| task.slot == 0))).collect::<BTreeSet<_>>().len() as u64
 }
 
 fn describe_schedule(old: Option<&Service>, new: &Service) -> String {

@@ -9,7 +9,7 @@ use swarm_types::{Finding, NodeId, ServiceId, Severity, TaskId, Timestamp};
 /// Longer than the usual interval of a scrape. A problem that returns within this time has lasted.
 const RECURRENCE: Duration = Duration::from_secs(90);
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Problem {
     /// Stays the same while the texts and the severity change: the check, and the id of the object.

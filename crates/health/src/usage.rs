@@ -4,7 +4,7 @@ use serde::Serialize;
 use swarm_types::TaskSpec;
 
 /// CPU is in billionths of a core, and memory is in bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 pub struct Usage {
     #[serde(rename = "CPU")]
     pub nano_cpus: u64,

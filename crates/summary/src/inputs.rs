@@ -39,7 +39,7 @@ pub struct NodeUsage {
 }
 
 /// The file system of an engine, in bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Disk {
     pub total: u64,

@@ -11,6 +11,7 @@ mod page;
 mod parameters;
 mod reports;
 
+pub mod drain;
 pub mod lists;
 pub mod map;
 pub mod nodes;
@@ -24,5 +25,5 @@ pub mod tasks;
 pub use inputs::{Disk, Inputs, LatestUsage, ManagerState, NodeUsage};
 pub use page::Page;
 pub use parameters::{Parameters, SummaryError};
-pub use reports::{ClusterUsage, ClusterVolumes, USAGE_STEP, UsageHistory};
+pub use reports::{ClusterUsage, ClusterVolumes, USAGE_STEP, UsageHistory, UsageSummary, VolumePage};
 pub use swarm_health::{Kind, NaturalOrder, Reference, Tally, Usage};

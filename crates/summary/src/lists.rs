@@ -12,7 +12,7 @@ use swarm_types::{
     routes::{RouteList, RouteStatus},
 };
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObjectRow {
     #[serde(rename = "ID")]
@@ -27,7 +27,7 @@ pub struct ObjectRow {
     network: Option<NetworkFields>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct NetworkFields {
     driver: String,
@@ -35,7 +35,7 @@ struct NetworkFields {
     flags: Vec<&'static str>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutePage {
     #[serde(flatten)]
@@ -45,7 +45,7 @@ pub struct RoutePage {
     ca_cert: String,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 struct RouteRow {
     #[serde(flatten)]
     status: RouteStatus,

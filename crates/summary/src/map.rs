@@ -15,17 +15,20 @@ use swarm_types::{Availability, NodeState, Role, ServiceId, TaskId};
 const TASKS_MAX: usize = 60;
 const SETTLED: char = 'o';
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterMap {
     #[serde(flatten)]
     page: Page<MapNode>,
+    /// One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change, `d` drained or paused, `o` settled.
     letters: String,
+    /// The names of these nodes.
     names: Vec<String>,
+    /// The tasks without a node.
     unplaced: MapTasks,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 struct MapNode {
     #[serde(flatten)]
     row: NodeRow,
@@ -33,11 +36,12 @@ struct MapNode {
     tasks: MapTasks,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct MapTasks {
     /// The name, the service, the phase, and whether the task is outdated.
     tasks: BTreeMap<TaskId, (String, String, Phase, bool)>,
+    /// The number of further tasks.
     more: usize,
 }
 

@@ -1,29 +1,30 @@
-//! Summarizes nodes, and the effect of a drain.
+//! Summarizes nodes.
 
-use crate::{Disk, Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage, tasks::task_name};
+use crate::{Disk, Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage};
 use serde::Serialize;
 use swarm_access::resolve;
 use swarm_health::{node_name, to_usage};
-use swarm_planner::{DrainOutcome, preview_drain};
-use swarm_state::{Node, State, Task};
-use swarm_types::{Availability, Labels, NodeId, NodeState, Role, Timestamp, access::Right, volumes::local_volume_sources};
+use swarm_state::Node;
+use swarm_types::{Availability, Labels, NodeId, NodeState, Role, Timestamp};
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeRow {
     #[serde(rename = "ID")]
     id: NodeId,
     name: String,
     role: NodeRole,
+    /// `unreachable` is a ready node whose manager does not respond.
     state: NodeCondition,
     availability: Availability,
+    /// Empty for a client that sees only some stacks, whose capacities are `None`.
     address: String,
     running: u64,
     #[serde(flatten)]
     capacities: Capacities,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum NodeRole {
     Leader,
@@ -32,7 +33,7 @@ enum NodeRole {
 }
 
 /// From the worst to the best.
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum NodeCondition {
     Down,
@@ -42,7 +43,7 @@ enum NodeCondition {
     Ready,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 pub(crate) struct Capacities {
     #[serde(rename = "CPU")]
     cpu: Option<Capacity>,
@@ -50,15 +51,16 @@ pub(crate) struct Capacities {
     memory: Option<Capacity>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct Capacity {
     total: u64,
     reserved: u64,
+    /// By the whole host, including processes outside of tasks.
     used: Option<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeDetail {
     #[serde(flatten)]
@@ -67,17 +69,10 @@ pub struct NodeDetail {
     platform: String,
     engine_version: String,
     created_at: Timestamp,
+    /// The file system of the engine.
     disk: Option<Disk>,
+    /// `Task` is empty for a free device.
     devices: Vec<swarm_types::host_access::DeviceStatus>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DrainMove {
-    task: String,
-    outcome: &'static str,
-    detail: String,
-    volumes: Vec<String>,
 }
 
 pub fn list(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<NodeRow>, SummaryError> {
@@ -108,31 +103,6 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<NodeDetail
         devices: if inputs.view.principal.rights.cluster { swarm_planner::device_statuses(&inputs.view.state, node) } else { Vec::new() },
         disk: inputs.usage.nodes.get(&node.id()).and_then(|usage| usage.disk).filter(|_| inputs.view.principal.rights.cluster),
     })
-}
-
-/// The tasks that would wait come first.
-pub fn drain(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<Page<DrainMove>, SummaryError> {
-    inputs.view.principal.require(Right::Cluster)?;
-    let state = &inputs.view.state;
-    let node = resolve::node(inputs.view, parameters.require("node")?)?;
-    let moves: Vec<_> =
-        preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
-    let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
-    let page = parameters
-        .sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
-    Ok(page.map(|(name, task, outcome)| {
-        let (outcome, detail) = match outcome {
-            DrainOutcome::Moves(to) => ("moves", state.node(*to).map_or("", |node| node_name(node))),
-            DrainOutcome::Stops if task.slot == 0 => ("stops", ""),
-            DrainOutcome::Stops => ("stops", "its restart policy allows no new task"),
-            DrainOutcome::Waits(reason) => ("waits", reason.as_str()),
-        };
-        DrainMove { task: name.clone(), outcome, detail: detail.to_owned(), volumes: local_volumes(state, task) }
-    }))
-}
-
-fn local_volumes(state: &State, task: &Task) -> Vec<String> {
-    state.spec(task.spec).into_iter().flat_map(|spec| local_volume_sources(&spec.template)).map(str::to_owned).collect()
 }
 
 impl NodeRow {

@@ -7,39 +7,48 @@ use swarm_types::NodeState;
 
 const UPDATES_MAX: usize = 10;
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Overview {
-    nodes: Counts,
-    managers: Option<Counts>,
-    services: Counts,
-    tasks: Counts,
+    nodes: NodeCounts,
+    /// `None` for a client that sees only some stacks, like `CPU` and `Memory`.
+    managers: Option<ManagerCounts>,
+    services: ServiceCounts,
+    tasks: TaskCounts,
     /// Of the ready nodes.
     #[serde(flatten)]
     capacities: Capacities,
+    /// The first ten services whose update or rollback is running.
     updates: Page<ServiceRow>,
 }
 
-#[derive(Serialize)]
-#[serde(untagged, rename_all_fields = "PascalCase")]
-enum Counts {
-    Nodes {
-        total: usize,
-        ready: usize,
-    },
-    Managers {
-        total: usize,
-        reachable: usize,
-    },
-    /// A service is healthy here unless it is down or degraded.
-    Services {
-        total: usize,
-        healthy: usize,
-    },
-    Tasks {
-        desired: u64,
-        running: u64,
-    },
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct NodeCounts {
+    total: usize,
+    ready: usize,
+}
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct ManagerCounts {
+    total: usize,
+    reachable: usize,
+}
+
+/// A service is healthy here unless it is down or degraded.
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceCounts {
+    total: usize,
+    healthy: usize,
+}
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct TaskCounts {
+    desired: u64,
+    running: u64,
 }
 
 #[must_use]
@@ -53,10 +62,10 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
     let mut updates: Vec<_> = services.iter().filter(|service| is_updating(service)).collect();
     updates.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
     Overview {
-        nodes: Counts::Nodes { total: view.state.node_count(), ready: ready.len() },
-        managers: view.principal.rights.cluster.then_some(Counts::Managers { total: managers.len(), reachable }),
-        services: Counts::Services { total: services.len(), healthy },
-        tasks: Counts::Tasks { desired, running: tally.services.values().map(|service| service.running).sum() },
+        nodes: NodeCounts { total: view.state.node_count(), ready: ready.len() },
+        managers: view.principal.rights.cluster.then_some(ManagerCounts { total: managers.len(), reachable }),
+        services: ServiceCounts { total: services.len(), healthy },
+        tasks: TaskCounts { desired, running: tally.services.values().map(|service| service.running).sum() },
         capacities: Capacities::sum(inputs, &ready),
         updates: Page {
             total: updates.len(),

@@ -6,8 +6,9 @@ use swarm_health::NaturalOrder;
 /// A table cell has room for this many names.
 const USED_BY_MAX: usize = 5;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(inline)]
 pub struct Page<Row> {
     /// The number of matching rows on all pages.
     pub total: usize,

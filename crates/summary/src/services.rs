@@ -17,26 +17,32 @@ use swarm_types::{
 /// A run of a job on 1,000 nodes would otherwise fill the page.
 const TASKS_PER_RUN_MAX: usize = 5;
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceRow {
     #[serde(rename = "ID")]
     id: ServiceId,
     name: String,
+    /// Empty outside of a stack.
     stack: String,
+    /// Without its digest.
     image: String,
+    #[schemars(extend("enum" = ["replicated", "global", "replicated-job", "global-job"]))]
     mode: &'static str,
     /// What decides the tasks, if the spec does not.
+    #[schemars(extend("enum" = ["scheduled", "autoscaled", "sidecar", null]))]
     controller: Option<&'static str>,
     health: Health,
+    /// A job counts its completed and its total tasks.
     running: u64,
     desired: u64,
+    /// `Done` counts the running tasks with the current spec.
     update: Option<UpdateProgress>,
     usage: Option<Usage>,
     updated_at: Timestamp,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct UpdateProgress {
     state: UpdateState,
@@ -45,7 +51,7 @@ struct UpdateProgress {
     has_canary: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceDetail {
     #[serde(flatten)]
@@ -53,17 +59,22 @@ pub struct ServiceDetail {
     updated_by: String,
     has_previous_spec: bool,
     canary: Option<swarm_types::deploy::CanaryStatus>,
+    /// Each run has at most five tasks.
     schedule: Option<ScheduleStatus>,
     primary: Option<Reference>,
     sidecars: Vec<Reference>,
     volumes: Page<VolumeUse>,
+    /// For example `privileged=true`.
     host_options: Vec<String>,
     command: Vec<String>,
+    /// Values are redacted without the right `env`.
     env: Vec<String>,
     labels: Labels,
     constraints: Vec<String>,
+    /// As in `service ls`.
     ports: Vec<String>,
     mounts: Vec<MountRow>,
+    /// Per task. Zero stands for none.
     limits: Usage,
     reservations: Usage,
     networks: Vec<Reference>,
@@ -71,7 +82,7 @@ pub struct ServiceDetail {
     configs: Vec<Reference>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct MountRow {
     r#type: MountType,

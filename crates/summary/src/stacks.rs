@@ -13,7 +13,7 @@ use swarm_types::{
     deploy::{Deployment, Outcome, Revision, ServicePhase},
 };
 
-#[derive(Serialize, Default)]
+#[derive(Serialize, Default, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StackRow {
     name: String,
@@ -24,7 +24,7 @@ pub struct StackRow {
     usage: Option<Usage>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StackDetail {
     #[serde(flatten)]

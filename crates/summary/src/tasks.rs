@@ -11,32 +11,38 @@ use swarm_types::{ServiceId, TaskId, Timestamp, access::Right};
 /// The history limit of a cluster may be infinite.
 const HISTORY_MAX: usize = 50;
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct TaskRow {
     #[serde(rename = "ID")]
     id: TaskId,
+    /// `web.3`, or `web.HOSTNAME` in a global service.
     name: String,
     service: String,
     node: Option<Reference>,
     image: String,
     phase: Phase,
+    /// Why the task waits or failed. Otherwise empty.
     reason: String,
+    /// The time of the last change of its state.
     since: Timestamp,
+    /// Whether a container has run, so that a log may exist.
     has_container: bool,
     usage: Option<Usage>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SlotRow {
     #[serde(flatten)]
     task: TaskRow,
+    /// The number of earlier tasks in the slot.
     earlier: usize,
+    /// The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this row.
     history: Vec<TaskRow>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskDetail {
     #[serde(flatten)]

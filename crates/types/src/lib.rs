@@ -19,6 +19,7 @@ mod extensions;
 pub mod ids;
 mod parse_text;
 mod release;
+mod schema;
 pub mod text_enum;
 pub mod time;
 

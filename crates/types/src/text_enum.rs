@@ -39,6 +39,7 @@ macro_rules! text_enum {
                 Err($crate::InvalidWord { kind: $kind, word: word.to_owned() })
             }
         }
+        $crate::schema::inline_schema!($name: {"type": "string", "enum": Self::ALL});
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> { s.serialize_str(self.as_str()) }
         }

@@ -108,6 +108,8 @@ impl<'de> Deserialize<'de> for Timestamp {
     }
 }
 
+crate::schema::inline_schema!(Timestamp: {"type": "string", "format": "date-time"});
+
 #[cfg(test)]
 mod tests {
     use super::*;

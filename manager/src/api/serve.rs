@@ -80,7 +80,7 @@ async fn dispatch(context: &Context, request: Request<Body>) -> ApiResult {
             record_refusal(context, audit::refused(describe(context, &request), error)).await;
         }
         // A backup must not depend on a write, which fails on a full disk.
-        Ok(_) if !is_write && endpoint.method != "GET" && !endpoint.is_preview() => {
+        Ok(_) if !is_write && endpoint.method != "GET" && !endpoint.is_preview => {
             record_in_background(context, describe(context, &request)).await
         }
         _ => {}

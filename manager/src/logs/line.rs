@@ -11,19 +11,21 @@ use swarm_types::{NodeId, Timestamp};
 /// The engine splits lines at this length. A longer text is cut.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct LogLine {
+pub(crate) struct LogLine {
+    /// RFC 3339 with nine decimals.
     #[serde(serialize_with = "serialize_time")]
     pub(super) time: Timestamp,
     #[serde(flatten)]
     pub(super) names: Arc<TaskNames>,
+    /// `system` is a notice of the manager, for example about a node that does not respond.
     pub(super) stream: LineStream,
     pub(super) text: String,
 }
 
 /// The names come from the state, so neither a container nor its node can write the line of another task. A notice has empty names.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TaskNames {
     #[serde(rename = "TaskID")]
@@ -32,7 +34,7 @@ pub(super) struct TaskNames {
     node: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum LineStream {
     Stdout,

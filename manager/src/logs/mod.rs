@@ -14,7 +14,7 @@
 mod backlog;
 mod connection;
 mod format;
-mod line;
+pub(crate) mod line;
 mod ordered;
 mod output;
 mod query;

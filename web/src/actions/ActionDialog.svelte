@@ -20,15 +20,30 @@
   let failure = $state("");
   let outcome = $state.raw<Outcome>();
 
-  const { preview, hint } = $derived.by((): { preview?: Preview; hint?: string } => {
+  const { draft, hint } = $derived.by((): { draft?: Preview; hint?: string } => {
     const missing = fields.filter(([name, field]) => !field.isOptional && !values[name]);
     if (missing.length) return { hint: `Fill in: ${missing.map(([, field]) => field.label).join(", ")}.` };
     try {
       const preview = action.preview(values);
-      return (preview.changes ?? preview.objects)?.length === 0 ? { hint: "Nothing." } : { preview };
+      return (preview.changes ?? preview.objects)?.length === 0 ? { hint: "Nothing." } : { draft: preview };
     } catch (error) {
       return { hint: messageOf(error) };
     }
+  });
+
+  /** A pause in typing, after which the manager plans the change. */
+  const PLAN_DELAY_MS = 200;
+  let planned = $state.raw<{ of: Preview; parts: Partial<Preview> }>();
+  const isPlanning = $derived(!!draft?.fetchPlan && planned?.of !== draft);
+  const preview = $derived(draft && { ...(planned?.of === draft ? planned.parts : {}), ...draft });
+
+  $effect(() => {
+    const of = draft;
+    const timeout = setTimeout(async () => {
+      const parts = await of?.fetchPlan?.().catch((error) => ({ refusal: messageOf(error) }));
+      if (parts && of && of === draft) planned = { of, parts };
+    }, PLAN_DELAY_MS);
+    return () => clearTimeout(timeout);
   });
 
   function show(node: HTMLDialogElement) {
@@ -42,7 +57,7 @@
     isApplying = true;
     failure = "";
     try {
-      const result = await preview!.apply();
+      const result: Outcome | undefined = await preview!.apply();
       if (result?.path) navigate(result.path);
       if (element && (result?.output || result?.Warnings?.length)) return (outcome = result);
       notify(`${action.title}: applied.`);
@@ -105,7 +120,7 @@
         {#if preview?.changes}<Changes changes={preview.changes} />{/if}
         {#if preview?.objects}<ObjectChanges objects={preview.objects} />{/if}
         <p class="muted" aria-live="polite">
-          {#if preview}<Prose text={preview.effect} />{:else}{hint}{/if}
+          {#if preview}<Prose text={preview.effect ?? (isPlanning ? "Planning…" : "")} />{:else}{hint}{/if}
         </p>
         {#each preview?.warning?.split("\n").filter(Boolean) ?? [] as text}<p class="notice warn"><Prose {text} /></p>{/each}
       </section>
@@ -122,7 +137,7 @@
       {#if !outcome}
         <button
           class={["button primary", { bad: action.isDestructive }]}
-          disabled={!preview || !!preview.refusal || isApplying || connection.state !== "live"}
+          disabled={!draft || !!draft.refusal || isPlanning || isApplying || connection.state !== "live"}
         >
           {isApplying ? "Applying…" : action.verb}
         </button>

@@ -1,6 +1,6 @@
 // Every write is an action: the dialog asks for its fields, previews the result, and applies it after a confirmation.
 
-import type { ObjectChange } from "../api/deployments";
+import type { ObjectChange } from "../api/schema";
 import { notifyError } from "../lib/toast.svelte";
 
 export interface Action {
@@ -29,6 +29,12 @@ export interface Change {
   note?: string;
 }
 
+export const toChange = ({ Path, Old, New }: ObjectChange["Fields"][0]) => ({
+  name: Path.replace(/^TaskTemplate\.(ContainerSpec\.(?!Labels))?|^Mode\.Replicated\./, ""),
+  from: Old ?? undefined,
+  to: New ?? undefined,
+});
+
 export interface Preview {
   /** An empty list disables the confirmation. */
   changes?: Change[];
@@ -36,11 +42,13 @@ export interface Preview {
   objects?: ObjectChange[];
   /** The reason for which the manager would refuse the change. It disables the confirmation. */
   refusal?: string;
-  effect: string;
+  effect?: string;
+  /** Asks the manager for the parts that this preview lacks. The confirmation waits for them. */
+  fetchPlan?(): Promise<Partial<Preview>>;
   warning?: string;
   /** The command line with the same result. */
   command: string;
-  apply(): Promise<Outcome | undefined>;
+  apply(): Promise<Outcome | object | undefined>;
 }
 
 /** The dialog stays open for warnings and for a text to copy. */

@@ -1,15 +1,14 @@
 // The actions that deploy a stack, return to a revision, and end a canary.
 
 import { fetchSummary } from "../api/connection.svelte";
-import { fetchDiff, stackPath, type StackPlan } from "../api/deployments";
-import { request, withParams } from "../api/http";
+import { call, request, withParams } from "../api/http";
 import { STACK_LABEL, type ServiceSpec } from "../api/objects";
-import type { ServiceRow } from "../api/summaries";
+import type { ServiceRow, StackPlan } from "../api/schema";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
-import type { Action } from "./action.svelte";
+import type { Action, Change } from "./action.svelte";
 import type { Draft } from "./draft.svelte";
-import { command, diffSpecs, flags, updateSpec } from "./edit";
+import { command, planUpdate, flags, updateSpec } from "./edit";
 import { inspect, resolveImage } from "./services";
 
 /** The manager refuses the deployment if the stack has changed since the plan. */
@@ -17,10 +16,10 @@ export async function deployStack(draft: Draft): Promise<Action> {
   const { name, prunes, rollsBackStack } = draft;
   const { Stack, Source, Diagnostics } = await draft.convert();
   if (!Stack) throw new Error(Diagnostics.find(({ IsError }) => IsError)?.Message);
-  const specs = Stack.Services.map(({ Spec }) => Spec);
+  const specs = Stack.Services.map(({ Spec }) => Spec as unknown as ServiceSpec);
   const warnings = [...Diagnostics.map(({ Message }) => Message), ...(await pinImages(name, specs))];
-  const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source };
-  const plan = await request<StackPlan>("POST", stackPath(name, "plan"), body);
+  const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source } as const;
+  const plan = await call("post", "/swarm/stacks/{id}/plan", { id: name, body });
   return {
     title: `Deploy ${name}`,
     verb: "Deploy",
@@ -33,7 +32,7 @@ export async function deployStack(draft: Draft): Promise<Action> {
         name,
       ),
       async apply() {
-        await request("POST", stackPath(name, "deploy"), { ...body, Base: plan.Base });
+        await call("post", "/swarm/stacks/{id}/deploy", { id: name, body: { ...body, Base: plan.Base } });
         draft.markDeployed();
         return { path: pathTo("stacks", name) };
       },
@@ -80,22 +79,23 @@ async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]>
 const hasImage = (pinned: string, image: string) => pinned === image || [image, `${image}:latest`].includes(pinned.split("@")[0]);
 
 export async function restoreStack(stack: string, to: number): Promise<Action> {
-  const path = stackPath(stack, "rollback");
-  const plan = await request<StackPlan>("POST", withParams(path, { to, "dry-run": 1 }));
+  const rollBack = (query: object) => call("post", "/swarm/stacks/{id}/rollback", { id: stack, query: { to, ...query } });
+  const plan = (await rollBack({ "dry-run": true })) as StackPlan;
   return {
     title: `Roll ${stack} back to revision ${to}`,
     verb: "Roll back",
     preview: () => ({
       ...previewPlan(plan, "The numbers of replicas stay. No migration runs, and none is undone."),
       command: command(`stack rollback --to ${to}`, stack),
-      apply: () => request("POST", withParams(path, { to, base: plan.Base })).then(() => ({ path: pathTo("stacks", stack) })),
+      apply: () => rollBack({ base: plan.Base }).then(() => ({ path: pathTo("stacks", stack) })),
     }),
   };
 }
 
 export async function restoreService(service: string, to: number): Promise<Action> {
   const { ID, Version } = await inspect({ ID: encodeURIComponent(service) });
-  const objects = await fetchDiff("service", ID, (await fetchSummary("history", { service: ID })).Rows[0].Number, to);
+  const from = (await fetchSummary("history", { service: ID })).Rows[0].Number;
+  const objects = await call("get", "/swarm/services/{id}/diff", { id: ID, query: { from, to } });
   return {
     title: `Roll ${service} back to revision ${to}`,
     verb: "Roll back",
@@ -103,7 +103,7 @@ export async function restoreService(service: string, to: number): Promise<Actio
       objects,
       effect: "The number of replicas stays. The rollback policy of that revision replaces the tasks.",
       command: command(`service rollback --to ${to}`, service),
-      apply: () => request("POST", withParams(`/swarm/services/${ID}/rollback`, { to, version: Version.Index })),
+      apply: () => call("post", "/swarm/services/{id}/rollback", { id: ID, query: { to, version: Version.Index } }),
     }),
   };
 }
@@ -113,14 +113,14 @@ export async function endCanary(row: ServiceRow, decision: "promote" | "rollback
   const { Canary: status } = await fetchSummary("service", { service: row.ID });
   if (!status || !service.PreviousSpec) throw new Error(`The canary of ${row.Name} has ended.`);
   const promotes = decision === "promote";
-  // During a canary, the previous spec is the stable one.
-  const changes = promotes ? diffSpecs(service.PreviousSpec, service.Spec) : diffSpecs(service.Spec, service.PreviousSpec);
+  // A promotion makes the changes that a rollback would undo.
+  const orient = (change: Change) => (promotes ? { ...change, from: change.to, to: change.from } : change);
   const verb = promotes ? "Promote" : "Roll back";
   return {
     title: `${verb} the canary of ${row.Name}`,
     verb,
     preview: () => ({
-      changes: changes.length ? changes : [{ name: "Secrets or configs", note: "Only their versions differ." }],
+      fetchPlan: async () => ({ changes: (await planUpdate(service, () => {}, { rollback: "previous" })).changes.map(orient) }),
       effect: promotes
         ? `The new version replaces ${count(status.Stable.Desired, "stable task")}, as the update policy allows.`
         : `This stops ${count(status.Canary.Desired, "task")} of the new version. The stable tasks keep running.`,
@@ -128,7 +128,7 @@ export async function endCanary(row: ServiceRow, decision: "promote" | "rollback
       command: command(`service ${decision}`, row.Name),
       apply: () =>
         promotes
-          ? request("POST", withParams(`/swarm/services/${row.ID}/promote`, { version: service.Version.Index }))
+          ? call("post", "/swarm/services/{id}/promote", { id: row.ID, query: { version: service.Version.Index } })
           : updateSpec("service", service, () => {}, { rollback: "previous" }),
     }),
   };

@@ -1,7 +1,7 @@
 // The input of the editor. It outlives a visit to another screen, and stays in memory because its files may hold secrets.
 
-import { stackPath, type ConvertResponse } from "../api/deployments";
-import { hasStatus, request } from "../api/http";
+import type { ConvertResponse } from "../api/schema";
+import { call, hasStatus } from "../api/http";
 import { parsePairs, splitPair } from "./edit";
 
 export class Draft {
@@ -18,11 +18,12 @@ export class Draft {
 
   /** Asks the manager for the objects of the stack. */
   async convert(): Promise<ConvertResponse> {
-    return request("POST", stackPath(this.name, "convert"), {
+    const body = {
       Text: this.text,
       Variables: Object.fromEntries(parsePairs(this.variables).map(splitPair)),
       Files: Object.fromEntries(this.files.map(({ path, data }) => [path, data])),
-    });
+    };
+    return call("post", "/swarm/stacks/{id}/convert", { id: this.name, body });
   }
 
   markDeployed() {
@@ -41,7 +42,7 @@ const drafts: Record<string, Draft> = Object.create(null);
 export async function openDraft(stack: string): Promise<Draft> {
   const draft = (drafts[stack] ??= Object.assign(new Draft(), { name: stack }));
   if (!stack || draft.text !== draft.savedText) return draft;
-  const source = await request<{ Text: string }>("GET", stackPath(stack, "source")).catch((error) => {
+  const source = await call("get", "/swarm/stacks/{id}/source", { id: stack }).catch((error) => {
     if (!hasStatus(error, 404)) throw error;
   });
   // The editor ends every line with a line feed.

@@ -2,9 +2,9 @@
 
 import { join } from "shlex";
 import { connection } from "../api/connection.svelte";
-import { messageOf, request, withParams, type Params } from "../api/http";
-import { AUTOSCALE_LABEL, STACK_LABEL, type Labels, type Versioned } from "../api/objects";
-import type { Change, Field, Outcome } from "./action.svelte";
+import { call, messageOf, request, withParams, type Params } from "../api/http";
+import { AUTOSCALE_LABEL, type Labels, STACK_LABEL, type ServiceSpec, type Versioned } from "../api/objects";
+import { toChange, type Change, type Field, type Outcome } from "./action.svelte";
 
 /** Quotes each argument for a shell, because a deployer chooses the values that an admin copies. */
 export const command = (words: string, ...args: (string | string[])[]) => `swarm ${words} ${join(args.flat())}`;
@@ -53,14 +53,14 @@ export function splitPair(pair: string): [string, string] {
   return [name, value.join("=")];
 }
 
-/** Lists the fields in which two specs differ. */
-export function diffSpecs(before: object, after: object): Change[] {
-  const flatten = (value: unknown, path: string): [string, string][] => {
-    if (typeof value !== "object") return [[path.replace(/^\.(TaskTemplate\.(ContainerSpec\.)?|Mode\.Replicated\.)?/, ""), `${value}`]];
-    const entries = Array.isArray(value) && path.endsWith(".Env") ? value.map(splitPair) : Object.entries(value ?? {});
-    return entries.flatMap(([key, child]) => flatten(child, `${path}.${key}`));
-  };
-  return differences(new Map(flatten(before, "")), new Map(flatten(after, "")));
+/** Asks the manager what the same call of `updateSpec` would do. */
+export async function planUpdate(service: Versioned<ServiceSpec>, edit: (spec: ServiceSpec) => unknown, params: Params = {}) {
+  const { Spec, Version } = await request<Versioned<ServiceSpec>>("GET", `/services/${service.ID}`);
+  edit(Spec);
+  const input = { id: service.ID, query: { ...params, version: Version.Index }, body: { ...Spec } };
+  const { Changes, Warnings } = await call("post", "/swarm/services/{id}/plan", input);
+  const { Effect = "changes nothing", Fields = [] } = Changes[0] ?? {};
+  return { changes: Fields.map(toChange), effect: `This ${Effect}.`, warning: Warnings.join("\n") };
 }
 
 /** Edits `NAME=VALUE` pairs as lines. A pair that is no such line is not shown, and stays as it is. */

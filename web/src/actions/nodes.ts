@@ -1,8 +1,7 @@
 import { connection, fetchSummary } from "../api/connection.svelte";
-import { request } from "../api/http";
+import { call, request } from "../api/http";
 import type { NodeSpec, Versioned } from "../api/objects";
-import type { NodeRow } from "../api/summaries";
-import type { Rebalance } from "../api/workloads";
+import type { NodeRow } from "../api/schema";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action } from "./action.svelte";
@@ -13,11 +12,9 @@ const inspect = (row: NodeRow) => request<Versioned<NodeSpec>>("GET", `/nodes/${
 export async function drain(row: NodeRow): Promise<Action> {
   const [node, moves] = await Promise.all([inspect(row), fetchSummary("drain", { node: row.ID, limit: 200 })]);
   const waiting = moves.Rows.filter((move) => move.Outcome === "waits").length;
-  const volumes = [...new Set(moves.Rows.flatMap((move) => (move.Outcome === "moves" ? move.Volumes : [])))];
   const warnings = [
     waiting && `${count(waiting, "task")} will find no other node.`,
-    volumes.length &&
-      `The data in ${volumes.join(", ")} stays on ${row.Name}, and the moved tasks start without it. Move it on the page “Volumes” first.`,
+    ...moves.Warnings.map((text) => `${text.replace(/^volume /, "Volume ")}.`),
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({
@@ -31,7 +28,7 @@ export async function drain(row: NodeRow): Promise<Action> {
     preview: () => ({
       changes: [{ name: "Availability", from: node.Spec.Availability, to: "drain" }, ...taskChanges],
       effect: `This takes ${count(moves.Total, "task")} off the node. The scheduler may still choose other nodes than these.`,
-      warning: warnings.filter(Boolean).join(" "),
+      warning: warnings.filter(Boolean).join("\n"),
       command: command("node update --availability drain", row.Name),
       apply: () => updateSpec("node", node, (spec) => (spec.Availability = "drain")),
     }),
@@ -39,7 +36,7 @@ export async function drain(row: NodeRow): Promise<Action> {
 }
 
 export async function rebalance(): Promise<Action> {
-  const { Moves, Skipped, Truncated } = await request<Rebalance>("GET", "/swarm/rebalance/plan");
+  const { Moves, Skipped, Truncated } = await call("get", "/swarm/rebalance/plan");
   if (!Moves.length && !Skipped.length) throw new Error("No move would improve the spread.");
   return {
     title: "Rebalance the tasks",
@@ -50,10 +47,10 @@ export async function rebalance(): Promise<Action> {
         ...Skipped.map(({ Service, Reason }) => ({ name: Service, note: `It stays: ${Reason}` })),
       ],
       refusal: Moves.length ? undefined : "No task that may move would improve the spread.",
-      effect: `This moves ${count(Moves.length, "task")}. Each new task starts before the old one stops.`,
+      effect: `This moves ${count(Moves.length, "task")}. Each new task starts before the old one stops, unless it must not run twice.`,
       warning: Truncated ? "Another rebalance may move more." : "",
       command: "swarm node rebalance",
-      apply: () => request("POST", "/swarm/rebalance"),
+      apply: () => call("post", "/swarm/rebalance"),
     }),
   };
 }
@@ -65,7 +62,7 @@ export function cancelRebalance(): Action {
     preview: () => ({
       effect: "The waiting tasks stay where they are. A move that has begun continues.",
       command: "swarm node rebalance --cancel",
-      apply: () => request("DELETE", "/swarm/rebalance"),
+      apply: () => call("delete", "/swarm/rebalance"),
     }),
   };
 }

@@ -1,9 +1,8 @@
 // The actions on stacks, networks, secrets and configs.
 
-import { stackPath } from "../api/deployments";
-import { request, withParams } from "../api/http";
+import { call, request, withParams } from "../api/http";
 import { STACK_LABEL, type Versioned } from "../api/objects";
-import type { PayloadRow } from "../api/summaries";
+import type { ObjectRow } from "../api/schema";
 import { capitalize } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action } from "./action.svelte";
@@ -55,7 +54,7 @@ export function createPayload(kind: "secret" | "config"): Action {
   };
 }
 
-export async function updatePayload(kind: "secret" | "config", { ID, Name, UsedBy }: PayloadRow): Promise<Action> {
+export async function updatePayload(kind: "secret" | "config", { ID, Name, UsedBy }: ObjectRow): Promise<Action> {
   const stored = await request<Versioned<{ Data?: string }>>("GET", `/${kind}s/${ID}`);
   return {
     title: `Update ${Name}`,
@@ -105,7 +104,7 @@ export async function removeStack(stack: string): Promise<Action> {
       effect: "All its tasks stop. Named volumes, grants and the quota stay.",
       warning: "Its history and the values of its secrets are lost, so it cannot be rolled back.",
       command: command("stack rm", stack),
-      apply: () => request("POST", stackPath(stack, "remove")).then(() => ({ path: pathTo("stacks") })),
+      apply: () => call("post", "/swarm/stacks/{id}/remove", { id: stack }).then(() => ({ path: pathTo("stacks") })),
     }),
   };
 }

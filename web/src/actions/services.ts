@@ -1,33 +1,19 @@
 import { split } from "shlex";
 import { can, fetchSummary } from "../api/connection.svelte";
 import { hasStatus, messageOf, request } from "../api/http";
-import type { Platform, ServiceSpec, UpdateConfig, Versioned } from "../api/objects";
-import type { ServiceRow } from "../api/summaries";
+import type { Platform, ServiceSpec, Versioned } from "../api/objects";
+import type { ServiceRow } from "../api/schema";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action, Outcome } from "./action.svelte";
-import { command, diffSpecs, flags, inStack, pairEditor, pairs, parseCount, parsePairs, stackField, updateSpec } from "./edit";
+import { command, flags, inStack, pairEditor, pairs, parseCount, parsePairs, planUpdate, stackField, updateSpec } from "./edit";
 
 export const inspect = (row: { ID: string }) => request<Versioned<ServiceSpec>>("GET", `/services/${row.ID}`);
 
-function describeRollout({ Controller, Desired, Mode, Update }: ServiceRow, { Parallelism, Order }: UpdateConfig = { Parallelism: 1 }) {
-  if (Controller === "scheduled") return { effect: "The next run has the change. This starts no run." };
-  if (Mode.endsWith("job")) return { effect: "The job runs again." };
-  if (!Desired) return { effect: "The service has no task to replace." };
-  const isAtOnce = !Parallelism || Parallelism >= Desired;
-  const pace = Desired === 1 ? "" : isAtOnce ? " at once" : `, ${Parallelism} at a time`;
-  const order = Order === "start-first" ? "A new task starts before the old one stops." : "An old task stops before the new one starts.";
-  const warning = isAtOnce && Order !== "start-first" ? "The service is unavailable until a new task runs." : undefined;
-  // After an unfinished update, some tasks may already have the wanted spec.
-  const bound = Update && !Update.State.endsWith("completed") ? "up to " : "";
-  return { effect: `This replaces ${bound}${count(Desired, "task")}${pace}. ${order}`, warning };
-}
-
-function describeUpdate(row: ServiceRow, { Labels, UpdateConfig }: ServiceSpec) {
-  const canaries = Number(Labels?.["swarm.canary"]);
-  if (!canaries || !row.Desired) return describeRollout(row, UpdateConfig);
-  return { effect: `This starts ${count(canaries, "canary task")}. The other tasks stay until the promotion.` };
-}
+const planAndApply = (...update: Parameters<typeof planUpdate>) => ({
+  fetchPlan: () => planUpdate(...update),
+  apply: () => updateSpec("service", ...update),
+});
 
 export async function scale(row: ServiceRow): Promise<Action> {
   const service = await inspect(row);
@@ -56,9 +42,8 @@ export async function restart(row: ServiceRow): Promise<Action> {
     title: `Restart ${row.Name}`,
     verb: "Restart",
     preview: () => ({
-      ...describeRollout(row, service.Spec.UpdateConfig),
       command: command("service update --force", row.Name),
-      apply: () => updateSpec("service", service, ({ TaskTemplate }) => (TaskTemplate.ForceUpdate = (TaskTemplate.ForceUpdate ?? 0) + 1)),
+      ...planAndApply(service, ({ TaskTemplate }) => (TaskTemplate.ForceUpdate = (TaskTemplate.ForceUpdate ?? 0) + 1)),
     }),
   };
 }
@@ -96,7 +81,7 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
     fields: { image: { label: "Image", value: from } },
     preview: ({ image }) => ({
       changes: [{ name: "Image", from, to: image, note: image === from ? "Tasks change only if the tag names another build by now." : "" }],
-      ...describeUpdate(row, service.Spec),
+      fetchPlan: () => planUpdate(service, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
       command: command("service update --image", image, row.Name),
       async apply() {
         const { pin, warnings } = await resolveImage(image);
@@ -118,9 +103,8 @@ export async function changeEnvironment(row: ServiceRow): Promise<Action> {
       const edit = editor.read(env);
       return {
         changes: edit.changes,
-        ...describeUpdate(row, service.Spec),
         command: command("service update", edit.flags, row.Name),
-        apply: () => updateSpec("service", service, (spec) => (spec.TaskTemplate.ContainerSpec.Env = edit.pairs)),
+        ...planAndApply(service, (spec) => (spec.TaskTemplate.ContainerSpec.Env = edit.pairs)),
       };
     },
   };
@@ -129,17 +113,13 @@ export async function changeEnvironment(row: ServiceRow): Promise<Action> {
 export async function rollBack(id: string): Promise<Action> {
   const row = await fetchSummary("service", { service: id });
   const service = await inspect(row);
-  const previous = service.PreviousSpec;
-  if (!previous) throw new Error(`${row.Name} has no previous version.`);
-  const keepsTasks = !diffSpecs(service.Spec.TaskTemplate, previous.TaskTemplate).length;
+  if (!service.PreviousSpec) throw new Error(`${row.Name} has no previous version.`);
   return {
     title: `Roll back ${row.Name}`,
     verb: "Roll back",
     preview: () => ({
-      changes: diffSpecs(service.Spec, previous),
-      ...(keepsTasks ? { effect: "Both versions run the same containers." } : describeRollout(row, previous.RollbackConfig)),
       command: command("service rollback", row.Name),
-      apply: () => updateSpec("service", service, () => {}, { rollback: "previous" }),
+      ...planAndApply(service, () => {}, { rollback: "previous" }),
     }),
   };
 }

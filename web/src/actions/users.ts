@@ -1,10 +1,10 @@
 import { connection } from "../api/connection.svelte";
-import { request } from "../api/http";
-import type { Rights, Role, User } from "../api/objects";
+import { call } from "../api/http";
+import type { Rights, User } from "../api/schema";
 import type { Action, Field } from "./action.svelte";
 import { command, flags } from "./edit";
 
-const ROLES: Record<Role, string> = {
+const ROLES: Record<Rights["Role"], string> = {
   viewer: "A viewer sees objects, without environment values, configs and logs.",
   operator: "An operator reads logs, opens terminals, scales and restarts.",
   deployer: "A deployer changes services, secrets, configs and networks, within the grants of their stack.",
@@ -25,7 +25,12 @@ export function createUser(): Action {
     fields: { name: { label: "Name" }, ...rightsFields() },
     preview({ name, role, stacks }) {
       const Cluster = stacks === "*";
-      const rights: Rights = { Role: role as Role, Cluster, Stacks: Cluster ? [] : stacks.split(/[\s,]+/).filter(Boolean), Allow: [] };
+      const rights: Rights = {
+        Role: role as Rights["Role"],
+        Cluster,
+        Stacks: Cluster ? [] : stacks.split(/[\s,]+/).filter(Boolean),
+        Allow: [],
+      };
       const warnings = [
         Cluster && role === "admin" && "An admin of the whole cluster equals root on every host.",
         !Cluster &&
@@ -38,8 +43,8 @@ export function createUser(): Action {
         warning: warnings.filter(Boolean).join(" "),
         command: command("user create", name, "--role", role, Cluster ? "--cluster" : flags("--stack", ...rights.Stacks), "--token"),
         async apply() {
-          const body = { Name: name, Rights: rights, Credential: { Kind: "token" } };
-          const { Token, Warnings } = await request<{ Token: string; Warnings: string[] }>("POST", "/swarm/users/create", body);
+          const body = { Name: name, Rights: rights, Credential: { Kind: "token" } } as const;
+          const { Token, Warnings } = await call("post", "/swarm/users/create", { body });
           return { Warnings, output: { label: "This token for the API is valid for 90 days, and is shown only once:", text: Token } };
         },
       };
@@ -55,7 +60,7 @@ export function createLoginLink({ Name }: User): Action {
       effect: `The link logs one browser in as ${Name}.`,
       command: command("ui --user", Name),
       async apply() {
-        const { URLs } = await request<{ URLs: string[] }>("POST", "/swarm/login-links", { User: Name });
+        const { URLs } = await call("post", "/swarm/login-links", { body: { User: Name } });
         return { output: { label: "This link works once, within five minutes:", text: URLs[0] } };
       },
     }),
@@ -72,7 +77,7 @@ export function removeUser({ ID, Name }: User): Action {
       effect: "The credentials, sessions and open terminals of this user end at once. Services stay.",
       warning: Name === connection.session?.User ? "This is your own user." : "",
       command: command("user rm", Name),
-      apply: () => request("DELETE", `/swarm/users/${ID}`),
+      apply: () => call("delete", "/swarm/users/{id}", { id: ID }),
     }),
   };
 }

@@ -1,12 +1,8 @@
 import { fetchSummary } from "../api/connection.svelte";
-import { request, withParams, type Params } from "../api/http";
-import type { VolumeRow } from "../api/summaries";
-import type { VolumeMove } from "../api/workloads";
+import { call } from "../api/http";
+import type { VolumeMoveStatus, VolumeRow } from "../api/schema";
 import type { Action } from "./action.svelte";
 import { command } from "./edit";
-
-const volumePath = (name: string, step: string, params: Params = {}) =>
-  withParams(`/swarm/volumes/${encodeURIComponent(name)}${step}`, params);
 
 export async function moveVolume({ Name, Node }: VolumeRow): Promise<Action> {
   const { Rows, Total } = await fetchSummary("nodes", { limit: 200 });
@@ -21,19 +17,19 @@ export async function moveVolume({ Name, Node }: VolumeRow): Promise<Action> {
       changes: [{ name: Name, from: Node.Name, to }],
       effect: `Its tasks run during the copy, and stop for the last changes. Their other volumes move too. ${Node.Name} keeps its copy.`,
       command: command("volume move --from", Node.Name, Name, to),
-      apply: () => request("POST", volumePath(Name, "/move", { from: Node.ID, to })),
+      apply: () => call("post", "/swarm/volumes/{id}/move", { id: Name, query: { from: Node.ID, to } }),
     }),
   };
 }
 
-export function cancelMove({ Volumes: [name], Source }: VolumeMove): Action {
+export function cancelMove({ Volumes: [name], Source }: VolumeMoveStatus): Action {
   return {
     title: `Stop the move of ${name}`,
     verb: "Stop the move",
     preview: () => ({
       effect: `The data and the tasks stay on ${Source}.`,
       command: command("volume move --cancel", name),
-      apply: () => request("POST", volumePath(name, "/cancel-move")),
+      apply: () => call("post", "/swarm/volumes/{id}/cancel-move", { id: name }),
     }),
   };
 }
@@ -47,7 +43,7 @@ export function forgetVolume({ Name, Node }: VolumeRow): Action {
       effect: `Tasks no longer wait for ${Node.Name}. This deletes nothing on that host.`,
       warning: "They start on an empty volume. To start them from a backup, scale them to 0 first and use `swarm volume import`.",
       command: command("volume forget --node", Node.Name, Name),
-      apply: () => request("POST", volumePath(Name, "/forget", { node: Node.ID })),
+      apply: () => call("post", "/swarm/volumes/{id}/forget", { id: Name, query: { node: Node.ID } }),
     }),
   };
 }
@@ -65,7 +61,7 @@ export function removeKeptCopy({ Name, Node }: VolumeRow): Action {
         const { Rows } = await fetchSummary("volumes", { node: Node.ID, search: Name, limit: 200 });
         const isKept = Rows.some((row) => row.Name === Name && row.State === "kept copy");
         if (!isKept) throw new Error("This is no longer a kept copy, so nothing was removed.");
-        return request("DELETE", volumePath(Name, "", { node: Node.ID }));
+        return call("delete", "/swarm/volumes/{id}", { id: Name, query: { node: Node.ID } });
       },
     }),
   };

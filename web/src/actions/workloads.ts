@@ -1,8 +1,8 @@
 // Schedules, autoscaling, and the other settings in the labels of a service.
 
-import { request } from "../api/http";
+import { call } from "../api/http";
 import { AUTOSCALE_LABEL } from "../api/objects";
-import type { ServiceRow } from "../api/summaries";
+import type { ServiceRow } from "../api/schema";
 import type { Action, Field } from "./action.svelte";
 import { command, updateSpec } from "./edit";
 import { inspect } from "./services";
@@ -73,7 +73,7 @@ export function controlJob(row: ServiceRow, verb: keyof typeof JOB_EFFECTS): Act
     preview: () => ({
       effect: JOB_EFFECTS[verb],
       command: command(`service ${verb.toLowerCase()}`, row.Name),
-      apply: () => request("POST", `/swarm/services/${row.ID}/${verb.toLowerCase()}`),
+      apply: () => call("post", `/swarm/services/{id}/${verb.toLowerCase() as Lowercase<typeof verb>}`, { id: row.ID }),
     }),
   };
 }

@@ -1,9 +1,10 @@
 // Holds the session and the one WebSocket of this tab. Components subscribe to summaries with `live`.
 
-import { ApiError, hasStatus, messageOf, openSocket, request, send, SESSION_KEY_ITEM, withParams, type Params } from "./http";
-import type { Right, Session } from "./objects";
+import { ApiError, call, hasStatus, messageOf, openSocket, request, send, SESSION_KEY_ITEM, withParams } from "./http";
+import type { Method, Params, Result } from "./http";
 import { applyPatch } from "./patch";
-import type { Summaries, WatchMessage, WatchRequest } from "./summaries";
+import type { PatchOperation, Right } from "./objects";
+import type { Session, Summaries, WatchMessage, WatchRequest, paths } from "./schema";
 
 /** The manager sends a message at least every five seconds. */
 const SILENCE_MS_MAX = 12_000;
@@ -64,15 +65,15 @@ export function live<Name extends keyof Summaries>(name: Name, params: () => Par
 }
 
 /** Follows an endpoint that only the leader can answer, for as long as the calling component exists. */
-export function poll<T>(path: string): Live<T> {
-  const reader = new Live<T>();
+export function poll<Path extends keyof paths>(path: Path, id?: string) {
+  const reader = new Live<Result<paths[Path]["get"]>>();
   $effect(() => {
     if (connection.state !== "live") return;
     let isPending = false;
     const refresh = async () => {
       if (isPending || document.hidden) return;
       isPending = true;
-      const result = await request<T>("GET", path).then(
+      const result = await call("get" as Method<Path>, path, { id }).then(
         (value) => ({ value, error: undefined }),
         (error) => ({ error }),
       );
@@ -106,7 +107,7 @@ function receive(message: WatchMessage) {
     // A patch without a base belongs to an earlier subscription of the same query.
     if (!subscription || ("Patch" in result && !subscription.result?.value)) continue;
     const error = "Error" in result ? new ApiError(result.Error.Status, result.Error.Message) : undefined;
-    const patched = "Patch" in result ? result.Patch.reduce(applyPatch, subscription.result?.value) : undefined;
+    const patched = "Patch" in result ? (result.Patch as PatchOperation[]).reduce(applyPatch, subscription.result?.value) : undefined;
     subscription.result = { value: "Value" in result ? result.Value : patched, error, isLoading: false };
     for (const reader of subscription.readers) Object.assign(reader, subscription.result);
   }
@@ -159,7 +160,7 @@ function endSession() {
 /** Redeems the code of a login link, if there is one, and connects. */
 export async function start(code: string) {
   try {
-    if (code) localStorage.setItem(SESSION_KEY_ITEM, (await request<{ Key: string }>("POST", "/swarm/session", { Code: code })).Key);
+    if (code) localStorage.setItem(SESSION_KEY_ITEM, (await call("post", "/swarm/session", { body: { Code: code } })).Key);
   } catch (error) {
     connection.loginError = messageOf(error);
   }
@@ -169,7 +170,7 @@ export async function start(code: string) {
 }
 
 export async function logOut() {
-  await request("DELETE", "/swarm/session");
+  await call("delete", "/swarm/session");
   localStorage.removeItem(SESSION_KEY_ITEM);
   location.assign("/ui/");
 }

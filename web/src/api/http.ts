@@ -1,6 +1,8 @@
 // Sends requests to the manager that served the page.
 
-export type Params = Record<string, string | number | undefined>;
+import type { paths } from "./schema";
+
+export type Params = Record<string, string | number | boolean | undefined>;
 
 /** Status 0 means that no response arrived. */
 export class ApiError extends Error {
@@ -43,6 +45,25 @@ const TIMEOUT_MS = 30_000;
 export async function request<T = undefined>(method: string, path: string, body?: unknown): Promise<T> {
   const text = await (await send(method, path, body, AbortSignal.timeout(TIMEOUT_MS))).text();
   return text ? JSON.parse(text, keepLargeInteger) : (undefined as T);
+}
+
+export type Method<Path extends keyof paths> = { [M in "get" | "post" | "delete"]: paths[Path][M] extends undefined ? never : M }[
+  "get" | "post" | "delete"];
+type Json<Message> = Message extends { content: { "application/json": infer Body } } ? Body : undefined;
+export type Result<Operation> = Operation extends { responses: infer All } ? Json<All[keyof All & (200 | 201 | 204)]> : never;
+type Input<Operation> = {
+  id?: string;
+  query?: Operation extends { parameters: { query?: infer Query } } ? Query : never;
+  body?: Operation extends { requestBody: infer Body } ? Json<Body> : never;
+};
+
+/** Calls an endpoint that Docker lacks, with the types of its declaration. */
+export function call<Path extends keyof paths, M extends Method<Path>>(
+  method: M,
+  path: Path,
+  { id = "", query, body }: Input<paths[Path][M]> = {},
+) {
+  return request<Result<paths[Path][M]>>(method.toUpperCase(), withParams(path.replace("{id}", encodeURIComponent(id)), query ?? {}), body);
 }
 
 /** An update sends the whole spec back, and a JavaScript number would round its 64-bit values. */

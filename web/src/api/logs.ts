@@ -1,5 +1,5 @@
 import { send, withParams, type Params } from "./http";
-import type { LogLine } from "./objects";
+import type { LogLine } from "./schema";
 
 /** Yields the lines in the batches in which they arrive. The first batch is empty, and marks the start of the response. */
 export async function* readLogs(params: Params, signal?: AbortSignal): AsyncGenerator<LogLine[]> {

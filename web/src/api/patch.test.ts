@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { applyPatch } from "./patch";
-import type { PatchOperation } from "./summaries";
+import type { PatchOperation } from "./objects";
 
 test.each<[PatchOperation, unknown]>([
   [{ op: "add", path: "/Rows/0", value: 0 }, { Rows: [0, 1, 2] }],

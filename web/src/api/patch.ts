@@ -1,4 +1,4 @@
-import type { PatchOperation } from "./summaries";
+import type { PatchOperation } from "./objects";
 
 /** Applies one operation of a JSON patch. Unchanged parts keep their identity, so their components do not render again. */
 export function applyPatch(document: unknown, { op, path, value }: PatchOperation): unknown {

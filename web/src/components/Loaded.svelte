@@ -7,7 +7,7 @@
 
   const TITLES: Record<number, string> = { 403: "Not allowed", 404: "Not found" };
 
-  let { source, children }: { source: Live<T>; children: Snippet<[T]> } = $props();
+  let { source, children }: { source: Live<T>; children: Snippet<[NonNullable<T>]> } = $props();
 </script>
 
 {#if source.error}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { NodeRow } from "../api/summaries";
+  import type { NodeRow } from "../api/schema";
   import Status from "./Status.svelte";
 
   let { node }: { node: NodeRow } = $props();

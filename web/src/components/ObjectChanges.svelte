@@ -1,17 +1,12 @@
 <!-- @component A plan, or the difference between two revisions. -->
 <script lang="ts">
-  import type { ObjectChange } from "../api/deployments";
+  import { toChange } from "../actions/action.svelte";
+  import type { ObjectChange } from "../api/schema";
   import Changes from "./Changes.svelte";
   import Prose from "./Prose.svelte";
   import Status from "./Status.svelte";
 
   let { objects }: { objects: ObjectChange[] } = $props();
-
-  const toChange = ({ Path, Old, New }: ObjectChange["Fields"][0]) => ({
-    name: Path.replace(/^TaskTemplate\.(ContainerSpec\.(?!Labels))?|^Mode\.Replicated\./, ""),
-    from: Old ?? undefined,
-    to: New ?? undefined,
-  });
 </script>
 
 <ul class="column">

@@ -15,7 +15,7 @@
 <script lang="ts" generics="Row">
   import type { Snippet } from "svelte";
   import type { Live } from "../api/connection.svelte";
-  import type { Page } from "../api/summaries";
+  import type { Page } from "../api/objects";
   import Empty from "./Empty.svelte";
   import Filter from "./Filter.svelte";
   import Loaded from "./Loaded.svelte";

@@ -1,8 +1,8 @@
 <script lang="ts">
-  import type { Usage } from "../api/summaries";
+  import type { Usage } from "../api/schema";
   import { bytes, cpuPercent } from "../lib/format";
 
-  let { usage }: { usage: Usage } = $props();
+  let { usage }: { usage: Usage | null } = $props();
 </script>
 
 <td class="nowrap" data-label="CPU">{usage ? cpuPercent(usage.CPU) : ""}</td>

@@ -1,8 +1,8 @@
 <script lang="ts">
-  import type { UsedBy } from "../api/summaries";
+  import type { Page } from "../api/objects";
   import { pathTo } from "../lib/router.svelte";
 
-  let { services, note }: { services: UsedBy; note?: (service: string) => string } = $props();
+  let { services, note }: { services: Page<string>; note?: (service: string) => string } = $props();
 </script>
 
 {#each services.Rows as name}<a class="tag" href={pathTo("services", name)}>{name}{note?.(name)}</a>{:else}<span class="muted"

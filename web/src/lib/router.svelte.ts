@@ -1,7 +1,7 @@
 // Keeps the state of each view in its URL: `/ui/SECTION/ID/TAB?PARAMETERS`.
 
 import { withParams, type Params } from "../api/http";
-import type { Kind, Reference } from "../api/summaries";
+import type { Kind, Reference } from "../api/schema";
 
 const BASE = "/ui/";
 

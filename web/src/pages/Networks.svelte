@@ -18,12 +18,12 @@
 <Table {source} {columns} noun="networks" hint="A network connects services across hosts.">
   {#snippet row(network)}
     <tr>
-      <td><strong>{network.Name}</strong><small>{[network.Driver, ...network.Flags].join(" · ")}</small></td>
-      <td><code>{network.Subnets.join(", ")}</code></td>
+      <td><strong>{network.Name}</strong><small>{[network.Driver, ...network.Flags!].join(" · ")}</small></td>
+      <td><code>{network.Subnets!.join(", ")}</code></td>
       <td><UsedBy services={network.UsedBy} /></td>
       <td><Time time={network.CreatedAt} /></td>
       <td class="actions">
-        {#if can("deploy", network.Stack) && !network.UsedBy.Total && !network.Flags.includes("ingress")}
+        {#if can("deploy", network.Stack) && !network.UsedBy.Total && !network.Flags!.includes("ingress")}
           <button class="icon" title="Remove {network.Name}" onclick={() => openAction(removeObject("network", network))}><Trash /></button>
         {/if}
       </td>

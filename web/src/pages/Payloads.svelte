@@ -4,7 +4,7 @@
   import { openAction } from "../actions/action.svelte";
   import { createPayload, removeObject, updatePayload } from "../actions/objects";
   import { can, live } from "../api/connection.svelte";
-  import type { PayloadRow } from "../api/summaries";
+  import type { ObjectRow } from "../api/schema";
   import Heading from "../components/Heading.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
   import Time from "../components/Time.svelte";
@@ -16,9 +16,9 @@
   const source = live(`${kind}s`, tableParams);
   const columns = { [capitalize(kind)]: "name", Version: "", "Used by": "", Created: "-created", Actions: "" };
 
-  function describeOtherVersions({ Versions: { Current, Services } }: PayloadRow, service: string): string {
-    const versions = new Map(Object.entries(Services)).get(service);
-    return versions?.some((version) => version !== Current) ? ` · version ${versions.join(" and ")}` : "";
+  function describeOtherVersions({ Versions }: ObjectRow, service: string): string {
+    const versions = new Map(Object.entries(Versions!.Services)).get(service);
+    return versions?.some((version) => version !== Versions!.Current) ? ` · version ${versions.join(" and ")}` : "";
   }
 </script>
 
@@ -35,7 +35,7 @@
           <strong>{payload.Name}</strong>
         {/if}
       </td>
-      <td data-label="Version">{payload.Versions.Current}</td>
+      <td data-label="Version">{payload.Versions!.Current}</td>
       <td><UsedBy services={payload.UsedBy} note={(service) => describeOtherVersions(payload, service)} /></td>
       <td><Time time={payload.CreatedAt} /></td>
       <td class="actions">

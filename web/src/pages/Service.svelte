@@ -2,7 +2,7 @@
   import { openAction } from "../actions/action.svelte";
   import { changeEnvironment, changeImage, removeService, restart, rollBack, scale } from "../actions/services";
   import { can, live } from "../api/connection.svelte";
-  import type { Reference } from "../api/summaries";
+  import type { Reference } from "../api/schema";
   import Heading from "../components/Heading.svelte";
   import Loaded from "../components/Loaded.svelte";
   import Status from "../components/Status.svelte";

@@ -66,7 +66,7 @@
             <dd class="columns" style:--width="200px">
               {#each Object.entries(Policy.Quota) as [label, Total]}<Meter
                   {label}
-                  capacity={{ Total, Used: used[label] ?? 0 }}
+                  capacity={{ Total, Used: used[label as keyof typeof used] ?? 0 }}
                   format={formatOf(label)}
                 />{/each}
             </dd>

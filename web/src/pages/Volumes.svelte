@@ -2,8 +2,7 @@
   import { openAction } from "../actions/action.svelte";
   import { forgetVolume, moveVolume, removeKeptCopy } from "../actions/volumes";
   import { can, live } from "../api/connection.svelte";
-  import { request } from "../api/http";
-  import type { VolumeSizes } from "../api/workloads";
+  import { call } from "../api/http";
   import Heading from "../components/Heading.svelte";
   import Status from "../components/Status.svelte";
   import Table, { tableParams } from "../components/Table.svelte";
@@ -29,7 +28,7 @@
 
   async function measure() {
     isMeasuring = true;
-    const list = await request<VolumeSizes>("GET", "/swarm/volumes?size=true").catch(notifyError);
+    const list = await call("get", "/swarm/volumes", { query: { size: true } }).catch(notifyError);
     if (list) sizes = new Map(list.Volumes.map(({ NodeID, Name, Size }) => [NodeID + Name, Size === null ? "" : bytes(Size)]));
     isMeasuring = false;
   }

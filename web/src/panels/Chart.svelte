@@ -3,12 +3,12 @@
   import uPlot from "uplot";
   import "uplot/dist/uPlot.min.css";
   import { connection } from "../api/connection.svelte";
-  import type { UsageHistory } from "../api/summaries";
+  import type { UsageSummary } from "../api/schema";
   import { theme } from "../lib/theme.svelte";
 
   interface Props {
     title: string;
-    history: UsageHistory;
+    history: UsageSummary;
     column: number;
     errorColumn?: number;
     /** Rounds the largest sample up. A lower bound keeps noise flat. */

@@ -4,7 +4,7 @@
   import { connection } from "../api/connection.svelte";
   import { messageOf } from "../api/http";
   import { readLogs } from "../api/logs";
-  import type { LogLine } from "../api/objects";
+  import type { LogLine } from "../api/schema";
   import Filter from "../components/Filter.svelte";
   import { createPalette } from "../lib/colours";
   import { download } from "../lib/download";

@@ -1,6 +1,6 @@
 <!-- @component All nodes at a glance. Each block of cells is one page of the map. -->
 <script lang="ts">
-  import type { ClusterMap } from "../api/summaries";
+  import type { ClusterMap } from "../api/schema";
   import { count, integer } from "../lib/format";
   import { route, setParams } from "../lib/router.svelte";
 

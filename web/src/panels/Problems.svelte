@@ -12,9 +12,11 @@
   import TriangleAlert from "@lucide/svelte/icons/triangle-alert";
   import { openAction } from "../actions/action.svelte";
   import { can } from "../api/connection.svelte";
-  import type { Page, Problem } from "../api/summaries";
+  import type { Page } from "../api/objects";
+  import type { Problem } from "../api/schema";
   import Pager from "../components/Pager.svelte";
   import Prose from "../components/Prose.svelte";
+  import Time from "../components/Time.svelte";
   import { count } from "../lib/format";
 
   let { problems }: { problems: Page<Problem> | undefined } = $props();
@@ -28,13 +30,16 @@
       <Pager total={problems.Total} limit={LIMIT} param="problem" />
     </header>
     <ul class="divided">
-      {#each problems.Rows as { Severity, Title, Cause, Advice, Object: object, TaskID, SuggestsRollback }}
+      {#each problems.Rows as { Severity, Since, Title, Cause, Advice, Object: object, TaskID, SuggestsRollback }}
         <li>
           <span class="symbol {Severity === 'error' ? 'bad' : 'warn'}" role="img" aria-label={Severity}>
             {#if Severity === "error"}<CircleAlert />{:else}<TriangleAlert />{/if}
           </span>
           <div class="text">
-            <h3>{Title}</h3>
+            <div class="row wrap">
+              <h3>{Title}</h3>
+              <small>began <Time time={Since} /></small>
+            </div>
             <p><Prose text={Cause} /></p>
             {#if Advice}<small><Prose text={Advice} /></small>{/if}
           </div>

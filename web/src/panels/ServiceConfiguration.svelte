@@ -4,7 +4,7 @@
   import { pairs } from "../actions/edit";
   import { changeAutoscaling, changePlacement, changeSchedule } from "../actions/workloads";
   import { can } from "../api/connection.svelte";
-  import type { ServiceDetail } from "../api/summaries";
+  import type { ServiceDetail } from "../api/schema";
   import Time from "../components/Time.svelte";
   import { bytes, cores } from "../lib/format";
 

@@ -4,7 +4,7 @@
   import SquareTerminal from "@lucide/svelte/icons/square-terminal";
   import { can, live } from "../api/connection.svelte";
   import type { Params } from "../api/http";
-  import type { TaskRow } from "../api/summaries";
+  import type { TaskRow } from "../api/schema";
   import Prose from "../components/Prose.svelte";
   import Status from "../components/Status.svelte";
   import Table, { tableParams } from "../components/Table.svelte";

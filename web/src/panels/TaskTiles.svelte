@@ -1,6 +1,6 @@
 <!-- @component The tasks of one node on the map. The colour is the service, and the outline is the state. -->
 <script lang="ts">
-  import type { MapTasks } from "../api/summaries";
+  import type { MapTasks } from "../api/schema";
   import { pathTo, route } from "../lib/router.svelte";
 
   let { tasks, isDense, hueOf }: { tasks: MapTasks; isDense: boolean; hueOf: (service: string) => number } = $props();

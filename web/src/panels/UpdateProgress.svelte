@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { ServiceRow } from "../api/summaries";
+  import type { ServiceRow } from "../api/schema";
   import Bar from "../components/Bar.svelte";
   import { integer } from "../lib/format";
   import { pathTo } from "../lib/router.svelte";

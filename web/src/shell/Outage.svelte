@@ -2,7 +2,7 @@
 <script lang="ts">
   import Unplug from "@lucide/svelte/icons/unplug";
   import { connection } from "../api/connection.svelte";
-  import type { Session } from "../api/objects";
+  import type { Session } from "../api/schema";
 
   let { session }: { session: Session } = $props();
   const others = $derived(session.Managers.filter(({ Name }) => Name !== session.Manager));

@@ -4,7 +4,7 @@
   import SearchIcon from "@lucide/svelte/icons/search";
   import SunMoon from "@lucide/svelte/icons/sun-moon";
   import { can, live, logOut } from "../api/connection.svelte";
-  import type { Session } from "../api/objects";
+  import type { Session } from "../api/schema";
   import { pathTo, route } from "../lib/router.svelte";
   import { toggleTheme } from "../lib/theme.svelte";
   import { notifyError } from "../lib/toast.svelte";

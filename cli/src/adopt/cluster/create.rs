@@ -11,6 +11,7 @@ use crate::host::progress::Progress;
 use crate::output::{print, warn};
 use crate::wait::{require, retry};
 use std::io::IsTerminal as _;
+use swarm_client::paths;
 use swarm_hosts::{SSH_LABEL, collect_all, ensure_node_labels, for_each_host};
 use swarm_types::{
     CaConfig, Finding, InitRequest, JoinRequest, LocalNodeState, Network, Node, NodeSpec, OPTION_ENCRYPTED, Reachability, Role, Severity,
@@ -124,7 +125,7 @@ async fn check_paths(local: &SwarmHost) -> CliResult {
     }
     let networks: Vec<Network> = read(&local.docker, "/networks").await?;
     let needs_encryption = networks.iter().any(|network| network.options.contains_key(OPTION_ENCRYPTED));
-    let findings: Vec<Finding> = read(&local.agent, "/swarm/doctor?scope=cluster").await?;
+    let findings: Vec<Finding> = read(&local.agent, paths::DOCTOR).await?;
     let faults = findings.iter().filter(|finding| blocks_services(finding, needs_encryption));
     CliError::join(faults.map(|finding| format_line(finding).into()).collect())
 }

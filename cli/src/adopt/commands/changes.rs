@@ -8,6 +8,7 @@ use crate::output::warn;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use swarm_adopt::transfer::{Concurrency, Side, parking};
+use swarm_client::paths;
 use swarm_types::access::StackStatus;
 
 /// Fails if Docker runs a service that has moved, as it does after a `docker stack deploy`.
@@ -58,7 +59,7 @@ pub(super) async fn digest_objects(hosts: &SwarmHosts, adoption: &Adoption) -> C
         ("network", "/networks", "/Name", &["Id"]),
         ("secret", "/secrets", "/Spec/Name", &["ID", "UpdatedAt"]),
         ("config", "/configs", "/Spec/Name", &["ID", "UpdatedAt"]),
-        ("user", "/swarm/users", "/Name", &[]),
+        ("user", paths::LIST_USERS, "/Name", &[]),
     ];
     let swarm = Orchestrator::new(hosts, Side::Swarm);
     let mut settings = swarm.get::<StoredObject>("/swarm").await?.spec;
@@ -75,7 +76,7 @@ pub(super) async fn digest_objects(hosts: &SwarmHosts, adoption: &Adoption) -> C
             digests.insert(format!("{kind} {name}"), parking::digest(fields.iter().map(|field| object[field].clone()).collect()));
         }
     }
-    for stack in swarm.get::<Vec<StackStatus>>("/swarm/stacks").await?.iter().filter(|stack| stack.policy.is_some()) {
+    for stack in swarm.get::<Vec<StackStatus>>(paths::LIST_STACKS).await?.iter().filter(|stack| stack.policy.is_some()) {
         digests.insert(format!("grants and quota of stack {}", stack.name), parking::digest(json!(stack.policy)));
     }
     Ok(digests)

@@ -11,6 +11,7 @@ use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use futures_util::future::try_join_all;
 use swarm_adopt::transfer::{Concurrency, Side, parking};
+use swarm_client::paths;
 use swarm_types::volumes::VolumeMoveStatus;
 
 pub(super) const FINISHING: &str = "the hosts have begun to leave Docker's swarm: run `swarm adopt finish`";
@@ -83,7 +84,7 @@ pub(super) async fn dissolve(hosts: &SwarmHosts, journal: &mut Journal) -> CliRe
 
 /// Prints what will happen, and returns the services that only our cluster has.
 async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliResult<Vec<String>> {
-    let moves: Vec<VolumeMoveStatus> = Orchestrator::new(hosts, Side::Swarm).get("/swarm/volume-moves").await?;
+    let moves: Vec<VolumeMoveStatus> = Orchestrator::new(hosts, Side::Swarm).get(paths::LIST_VOLUME_MOVES).await?;
     if let Some(moving) = moves.iter().find(|moving| !moving.phase.is_terminal()) {
         return Err(format!("volume {} is moving: wait, or cancel the move", moving.volumes.join(", ")).into());
     }

@@ -10,6 +10,7 @@ use crate::output::print_line;
 use crate::wait::{require, retry};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
+use swarm_client::paths;
 use swarm_types::{JoinRequest, LocalNodeState, Node, NodeId};
 
 /// A locked manager cannot return the key to a run that continues. Only root reads the file, and `/run` is in memory.
@@ -60,7 +61,7 @@ async fn move_manager(local: &SwarmHost, host: &SwarmHost, addresses: &NodeAddre
         let addr = observe_addr().await?;
         if addr.as_ref() != Some(&request.advertise_addr) {
             require(host.host.run(&format!("ss -Hltn sport = :{port}")).await?.is_empty(), "another program listens on the port")?;
-            host.agent.post("/swarm/reconnect").json(&request).finish().await?;
+            host.agent.post(paths::RECONNECT).json(&request).finish().await?;
         }
         Ok(addr.is_some())
     })
@@ -100,6 +101,6 @@ async fn ensure_manager_known(node: &SwarmHost, addr: &str) -> CliResult {
     }
     let action = format!("reach the manager at {addr}");
     let request = JoinRequest { remote_addrs: vec![addr.to_owned()], ..JoinRequest::default() };
-    retry(&action, async || Ok(node.agent.post("/swarm/reconnect").json(&request).finish().await?)).await?;
+    retry(&action, async || Ok(node.agent.post(paths::RECONNECT).json(&request).finish().await?)).await?;
     retry(&action, check).await
 }

@@ -15,6 +15,7 @@ use crate::doctor::format_line;
 use crate::error::{CliError, CliResult};
 use crate::wait::retry;
 use serde_json::Value;
+use swarm_client::paths;
 use swarm_types::{Finding, Severity};
 
 const LABEL_PREFIX: &str = "swarm.adopt.";
@@ -32,7 +33,7 @@ pub(super) async fn run(hosts: &SwarmHosts, record: &FinishRecord) -> CliResult 
 /// A node is ready before all its connections have returned to a restarted manager, and the doctor would report that.
 async fn check_connections(hosts: &SwarmHosts) -> CliResult {
     let ids = node_ids(hosts).await?;
-    let findings: Vec<Finding> = read(&hosts.local().agent, "/swarm/doctor?scope=cluster").await?;
+    let findings: Vec<Finding> = read(&hosts.local().agent, paths::DOCTOR).await?;
     let adopted = findings.iter().filter(|finding| finding.node_id.is_none_or(|node| ids.values().any(|id| *id == node)));
     let faults = adopted.filter(|finding| match finding.check.as_str() {
         "node" | "session" | "manager-path" => finding.severity != Severity::Ok,

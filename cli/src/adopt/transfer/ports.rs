@@ -7,6 +7,7 @@ use crate::error::CliResult;
 use crate::wait::{REQUEST_TIMEOUT, poll};
 use serde_json::Value;
 use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side};
+use swarm_client::paths;
 use swarm_types::{NodeDiagnosis, PortHandover};
 
 /// Precedes the creation of our services.
@@ -41,7 +42,7 @@ pub(super) async fn pass_ports(target: Orchestrator<'_>, services: &[ServiceReco
         return Ok(());
     };
     poll(REQUEST_TIMEOUT, async || {
-        for node in swarm.get::<Vec<NodeDiagnosis>>(&format!("/swarm/networks/diagnose?network={ingress}")).await? {
+        for node in swarm.get::<Vec<NodeDiagnosis>>(&format!("{}?network={ingress}", paths::DIAGNOSE_NETWORKS)).await? {
             // A node without a handover has no rule for the port, unless it did not respond.
             let applied = |name: &str| node.port_handovers.get(name).copied().unwrap_or(PortHandover::Standby);
             if let Some(name) = names.iter().find(|name| applied(name) != handover || !node.error.is_empty()) {

@@ -5,6 +5,7 @@ use crate::adopt::cluster;
 use crate::error::CliResult;
 use std::collections::BTreeMap;
 use swarm_adopt::transfer::{Concurrency, ServiceRecord, Side};
+use swarm_client::paths;
 use swarm_types::{Node, NodeId, volumes::VolumeUse};
 
 /// Returns the record with the present nodes of its slots.
@@ -56,7 +57,7 @@ async fn locate_in_swarm(swarm: Orchestrator<'_>, service: &mut ServiceRecord) -
     let mut slots: BTreeMap<u64, NodeId> =
         tasks.iter().filter(|task| is_desired(task)).filter_map(|task| Some((task.slot, task.node_id?))).collect();
     let nodes: Vec<Node> = swarm.get("/nodes").await?;
-    for used in swarm.get::<Vec<VolumeUse>>(&format!("/swarm/volume-uses?service={}", stored.id)).await? {
+    for used in swarm.get::<Vec<VolumeUse>>(&format!("{}?service={}", paths::LIST_VOLUME_USES, stored.id)).await? {
         let [node] = Vec::from_iter(nodes.iter().filter(|node| node.description.hostname == used.node))[..] else {
             return Err(format!(
                 "volume {0} is on {1}, and no single node has this name; if that node is lost, run `swarm volume forget {0}`",

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
-use swarm_client::{DEFAULT_SOCKET, Endpoint};
+use swarm_client::{DEFAULT_SOCKET, Endpoint, paths};
 use swarm_hosts::{Host, HostFacts};
 use swarm_types::{JoinTokens, Node, Reachability, Swarm};
 
@@ -44,7 +44,8 @@ impl TargetSwarm {
         };
         let api = Api::new(client.clone());
         let read = async {
-            let is_ours = client.ping().await?.swarm != "inactive" && api.find_text("/swarm/doctor?scope=setup").await?.is_some();
+            let is_ours =
+                client.ping().await?.swarm != "inactive" && api.find_text(&format!("{}?scope=setup", paths::DOCTOR)).await?.is_some();
             if is_ours { Self::read(api, &source).await.map(Some) } else { Ok(None) }
         };
         let advice = "Select a manager with --context, or ignore the current context with --new.";

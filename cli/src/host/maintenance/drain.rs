@@ -8,14 +8,12 @@ use crate::query::Filters;
 use crate::wait::{require, wait_for, within};
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::Path;
 use std::time::Duration;
+use swarm_client::paths;
 use swarm_hosts::Host;
 use swarm_hosts::maintenance::{DataKind, DrainEffects, DrainPolicy, LocalData, Member, TaskMove};
-use swarm_types::{Availability, MountType, NodeState, RestartCondition, Service, Task, TaskState};
+use swarm_types::{Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::data_bind_sources};
 
-/// A bind mount below these paths holds sockets, devices or settings that each host has.
-const SYSTEM_PATHS: [&str; 7] = ["/run", "/var/run", "/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
 /// After this time dockerd counts as stopped.
 pub(super) const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -123,7 +121,8 @@ async fn name_replicas(tasks: impl Iterator<Item = Task>, member: &Member, cli: 
 async fn read_preview(member: &Member, cli: &Cli) -> CliResult<Vec<TaskMove>> {
     let mut moves = Vec::new();
     loop {
-        let page: PreviewPage = cli.api.get(&format!("/swarm/summaries/drain?node={}&limit=200&offset={}", member.id, moves.len())).await?;
+        let page: PreviewPage =
+            cli.api.get(&format!("{}?node={}&limit=200&offset={}", paths::read_summary("drain"), member.id, moves.len())).await?;
         let is_empty = page.rows.is_empty();
         moves.extend(page.rows);
         if is_empty || moves.len() >= page.total {
@@ -134,14 +133,11 @@ async fn read_preview(member: &Member, cli: &Cli) -> CliResult<Vec<TaskMove>> {
 
 /// Returns the writable bind mounts and the anonymous volumes, of which the managers keep no record.
 fn find_unrecorded_data(Replica { name, task }: &Replica, containers: &[Value]) -> Vec<LocalData> {
-    let mounts = || task.spec.container_spec.iter().flat_map(|container| &container.mounts);
-    let binds = mounts().filter(|mount| mount.kind == MountType::Bind && !mount.read_only).map(|mount| mount.source.as_str());
-    let binds = binds.filter(|source| !SYSTEM_PATHS.iter().any(|path| Path::new(source).starts_with(path)));
     let container = containers.iter().find(|container| container["Labels"]["com.docker.swarm.task.id"] == task.id.as_str());
     let volumes = container.and_then(|container| container["Mounts"].as_array()).into_iter().flatten();
     let anonymous = volumes.filter(|mount| mount["Name"].as_str().is_some_and(is_generated_name));
     let anonymous = anonymous.filter_map(|mount| Some((DataKind::AnonymousVolume, mount["Destination"].as_str()?)));
-    let paths = binds.map(|source| (DataKind::Bind, source)).chain(anonymous);
+    let paths = data_bind_sources(&task.spec).map(|source| (DataKind::Bind, source)).chain(anonymous);
     paths.map(|(kind, path)| LocalData { task: name.clone(), kind, name: path.to_owned() }).collect()
 }
 

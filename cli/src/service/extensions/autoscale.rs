@@ -2,6 +2,7 @@
 
 use super::label::merge_label;
 use crate::{cli::Cli, command_line::values, error::CliResult, render::list::ago};
+use swarm_client::paths;
 use swarm_types::{
     Labels, Service, Timestamp,
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, AutoscaleStatus, ScalingDecision},
@@ -34,7 +35,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     if !service.spec.labels.contains_key(AUTOSCALE_LABEL) {
         return Ok(String::new());
     }
-    let status: Option<AutoscaleStatus> = cli.api.find(&format!("/swarm/services/{}/autoscale", service.id)).await?.flatten();
+    let status: Option<AutoscaleStatus> = cli.api.find(&paths::inspect_autoscaling(service.id.as_str())).await?.flatten();
     let Some(AutoscaleStatus { min, max, replicas, metrics, message, decisions, .. }) = status else { return Ok(String::new()) };
     let now = Timestamp::from_system(std::time::SystemTime::now());
     let mut text = format!("Autoscaling:\n State:\t\t{message}\n Replicas:\t{replicas} (min {min}, max {max})\n");

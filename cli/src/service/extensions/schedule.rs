@@ -4,8 +4,8 @@ use super::label::merge_label;
 use crate::cli::Cli;
 use crate::command_line::values::boolean;
 use crate::error::CliResult;
-use crate::query::escape;
 use crate::times::to_seconds_text;
+use swarm_client::paths;
 use swarm_types::schedule::{
     CATCH_UP_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, SCHEDULE_LABELS, SUSPENDED_LABEL, SchedulePolicy, ScheduleStatus, TIMEOUT_LABEL,
     TIMEZONE_LABEL, format_duration, is_scheduled,
@@ -59,7 +59,7 @@ impl ScheduleFlags {
 }
 
 pub(crate) async fn read_schedule(service: &str, cli: &Cli) -> CliResult<ScheduleStatus> {
-    cli.api.get(&format!("/swarm/services/{}/runs", escape(service))).await
+    cli.api.get(&paths::list_runs(service)).await
 }
 
 pub(crate) fn describe_next_run(status: &ScheduleStatus) -> String {

@@ -3,6 +3,7 @@
 use super::label::merge_label;
 use crate::cli::Cli;
 use crate::error::CliResult;
+use swarm_client::paths;
 use swarm_types::volumes::{STICKY_LABEL, VolumeUse, local_volume_sources, sticky_label};
 use swarm_types::{Service, ServiceSpec};
 
@@ -24,7 +25,7 @@ pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> 
     if local_volume_sources(&service.spec.task_template).next().is_none() && sticky_label(&service.spec.labels).is_none() {
         return Ok(String::new());
     }
-    let uses: Vec<VolumeUse> = cli.api.find(&format!("/swarm/volume-uses?service={}", service.id)).await?.unwrap_or_default();
+    let uses: Vec<VolumeUse> = cli.api.find(&format!("{}?service={}", paths::LIST_VOLUME_USES, service.id)).await?.unwrap_or_default();
     let lines: Vec<_> =
         uses.iter().filter(|used| used.sticky).map(|used| format!(" {}:\t{} on {}\n", used.slot_name(), used.volume, used.node)).collect();
     Ok(if lines.is_empty() { String::new() } else { format!("Sticky volumes:\n{}", lines.concat()) })

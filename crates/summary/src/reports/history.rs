@@ -76,16 +76,19 @@ struct Column {
     since: u64,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct UsageSummary {
+pub struct UsageSummary {
+    /// In seconds.
     step: u64,
+    /// CPU, memory, and requests and errors (5xx) per second, by their time in Unix seconds.
+    #[schemars(with = "BTreeMap<String, (u64, u64, f64, f64)>")]
     samples: BTreeMap<u64, Sample>,
 }
 
 impl UsageHistory {
     /// Computes the summary `usage`.
-    pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<impl Serialize + use<>, SummaryError> {
+    pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<UsageSummary, SummaryError> {
         let rights = &view.principal.rights;
         let selected = match (parameters.service(view)?, parameters.get("stack"), parameters.node(view)?) {
             (Some(service), ..) => vec![Series::Service(service.id)],

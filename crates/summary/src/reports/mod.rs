@@ -11,8 +11,8 @@ mod volumes;
 #[cfg(test)]
 mod tests;
 
-pub use history::UsageHistory;
-pub use volumes::ClusterVolumes;
+pub use history::{UsageHistory, UsageSummary};
+pub use volumes::{ClusterVolumes, VolumePage};
 
 use crate::{Disk, LatestUsage, NodeUsage, Usage};
 use history::{Sample, Series};

@@ -17,16 +17,16 @@ pub struct ClusterVolumes {
     pub(super) lists: BTreeMap<NodeId, Arc<VolumeList>>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct VolumePage {
+pub struct VolumePage {
     #[serde(flatten)]
     page: Page<VolumeRow>,
     /// The nodes whose list is absent or incomplete.
     silent_nodes: usize,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct VolumeRow {
     name: String,
@@ -35,6 +35,7 @@ struct VolumeRow {
     node: Reference,
     used_by: Page<String>,
     /// `None` if the cluster has no record of the volume on this node.
+    #[schemars(extend("enum" = ["current", "moving", "kept copy", "unreachable", null]))]
     state: Option<&'static str>,
 }
 
@@ -61,7 +62,7 @@ impl ClusterVolumes {
     }
 
     /// Computes the summary `volumes`.
-    pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<impl Serialize + use<>, SummaryError> {
+    pub fn summarize(&self, view: &View, parameters: &Parameters) -> Result<VolumePage, SummaryError> {
         let is_by_node = parameters.sort_key(&["name", "node"])? == "node";
         let only = parameters.node(view)?;
         let nodes = only.map_or_else(|| view.state.nodes().collect(), |node| vec![node]);

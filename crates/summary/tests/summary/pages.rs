@@ -73,13 +73,20 @@ fn a_drain_does_what_its_preview_says() {
     let mut spec = replicas(4);
     spec["TaskTemplate"] = json!({
         "Resources": {"Reservations": {"MemoryBytes": 5_u64 << 29}},
-        "ContainerSpec": {"Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]},
+        "ContainerSpec": {"Mounts": [
+            {"Type": "volume", "Source": "data", "Target": "/data"},
+            {"Type": "volume", "Target": "/cache"},
+            {"Type": "bind", "Source": "/srv/db", "Target": "/files"},
+            {"Type": "bind", "Source": "/run/docker.sock", "Target": "/socket"},
+        ]},
     });
     world.deploy("db", "app", spec);
     world.deploy("log", "app", json!({"Mode": {"Global": {}}}));
     world.run(2);
-    let preview = world.get(nodes::drain, "node=n1");
-    assert_eq!(columns(&preview, "Outcome Volumes"), [r#"waits | ["data"]"#, r#"moves | ["data"]"#, "stops | []"]);
+    let preview = world.get(|inputs, parameters| swarm_summary::drain::preview(inputs.view, parameters), "node=n1");
+    assert_eq!(columns(&preview, "Outcome"), ["waits", "moves", "stops"]);
+    let count = |text: &str| preview["Warnings"].to_string().matches(text).count();
+    assert_eq!(["volume data stays on n1", "the files in /srv/db", "anonymous volume at /cache", "docker.sock"].map(count), [2, 1, 2, 0]);
     assert_eq!(preview["Rows"][1]["Detail"], "n2");
     world.edit_node("n1", |node| node.spec.availability = Availability::Drain);
     world.run(15);

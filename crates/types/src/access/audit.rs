@@ -4,7 +4,7 @@ use crate::{Timestamp, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
 /// One write, exec, copy or login. It has no data of a secret or a config, and no value of an environment variable.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuditRecord {
     /// Increases by one with each record of the cluster. Zero until the record is stored.

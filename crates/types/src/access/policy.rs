@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What an admin has decided for the stack of this name. It outlives the objects of the stack.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StackPolicy {
     #[serde(rename = "ID")]
@@ -79,9 +79,10 @@ impl GrantKind {
 }
 
 /// One exception from admission.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Grant {
+    /// A flag of `swarm stack grant`.
     pub kind: GrantKind,
     /// Empty for a kind without a value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -107,7 +108,7 @@ impl std::fmt::Display for Grant {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(transparent)]
 pub struct Grants(pub BTreeSet<Grant>);
 
@@ -150,7 +151,7 @@ text_enum!(
 pub type Amounts = BTreeMap<QuotaResource, u64>;
 
 /// The limits of a task whose service sets none. `None` stands for the built-in default.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DefaultLimits {
     #[serde(rename = "NanoCPUs")]
@@ -160,7 +161,7 @@ pub struct DefaultLimits {
 }
 
 /// The body of `POST /swarm/stacks/{id}/update`. It changes only what it names.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackPolicyUpdate {
     pub grant: Grants,
@@ -175,7 +176,7 @@ pub struct StackPolicyUpdate {
 }
 
 /// An entry of `GET /swarm/stacks`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StackStatus {
     pub name: String,
@@ -185,7 +186,7 @@ pub struct StackStatus {
 }
 
 /// The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackCheck {
     pub services: Vec<ServiceSpec>,
@@ -197,7 +198,7 @@ pub struct StackCheck {
 }
 
 /// A part of a spec that a deployer may not use.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Violation {
     /// For example `service shop_web`.

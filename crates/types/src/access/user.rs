@@ -57,7 +57,7 @@ impl Right {
 }
 
 /// A role and its scope. The default reaches no stack.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rights {
     pub role: UserRole,
@@ -125,7 +125,7 @@ impl fmt::Display for ServiceAccount {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct User {
     #[serde(rename = "ID")]
@@ -144,7 +144,7 @@ text_enum!(
 );
 
 /// Describes a credential without revealing it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Credential {
     #[serde(rename = "ID")]
@@ -155,7 +155,7 @@ pub struct Credential {
 }
 
 /// The body of `POST /swarm/users/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UserCreate {
     pub name: String,
@@ -164,7 +164,7 @@ pub struct UserCreate {
 }
 
 /// The body of `POST /swarm/users/{id}/rotate`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CredentialRequest {
     pub kind: CredentialKind,
@@ -175,7 +175,7 @@ pub struct CredentialRequest {
 }
 
 /// A new credential. The API shows it once, and stores only its digest.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IssuedCredential {
     pub user: User,
@@ -195,7 +195,7 @@ pub struct IssuedCredential {
 }
 
 /// The body of `POST /swarm/login-links`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LoginLinkRequest {
     /// Empty for the client itself.
@@ -203,7 +203,7 @@ pub struct LoginLinkRequest {
 }
 
 /// Logs one browser in. The API shows it once, and stores only its digest.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LoginLink {
     /// The same code at each address, the preferred one first.

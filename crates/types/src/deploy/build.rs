@@ -12,7 +12,7 @@ pub const BUILD_PATH: &str = "/swarm/build";
 pub const BUILT_LABEL: &str = "swarm.built";
 
 /// An empty text selects the engine's default.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BuildRequest {
     /// A path in the archive.
@@ -34,7 +34,7 @@ pub struct BuildRequest {
 }
 
 /// The credentials for the registry of a base image.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BuildLogin {
     /// Empty if the secret is an identity token.
@@ -43,7 +43,7 @@ pub struct BuildLogin {
 }
 
 /// A complete response ends with `Built` or `Error`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub enum BuildEvent {
     /// Whole lines of the builder's output. An empty text keeps the connection open.
     Log(String),
@@ -52,7 +52,7 @@ pub enum BuildEvent {
     Built(BuiltImage),
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BuiltImage {
     /// The digest of the config, by which the nodes fetch the image from each other.

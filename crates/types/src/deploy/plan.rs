@@ -5,7 +5,7 @@ use crate::text_enum::text_enum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackPlan {
     /// Identifies the versions of the stack's objects that the plan assumes.
@@ -20,7 +20,7 @@ pub struct StackPlan {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ObjectChange {
     pub kind: ObjectKind,
@@ -29,6 +29,7 @@ pub struct ObjectChange {
     #[serde(rename = "ID")]
     pub id: String,
     pub action: ObjectAction,
+    /// `Old` is null for an added field, and `New` for a removed one.
     pub fields: Vec<FieldChange>,
     /// Says what happens to the tasks and why, such as "replaces 3 tasks, because the image changes". May be empty.
     pub effect: String,

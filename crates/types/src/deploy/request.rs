@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The desired objects of a stack. Each has its full name and the label of the stack.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackSpec {
     pub networks: Vec<NetworkCreate>,
@@ -14,7 +14,7 @@ pub struct StackSpec {
     pub services: Vec<StackServiceSpec>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackServiceSpec {
     /// Refers to networks, secrets and configs by name.
@@ -23,7 +23,7 @@ pub struct StackServiceSpec {
 }
 
 /// An entry of `depends_on`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Dependency {
     /// The full name of a service of the same stack.
@@ -43,7 +43,7 @@ text_enum! {
 }
 
 /// The body of a plan and of a deployment.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeployRequest {
     pub stack: StackSpec,
@@ -56,6 +56,7 @@ pub struct DeployRequest {
     pub base: Option<String>,
     /// A value of `X-Registry-Auth` by the name of a service.
     pub registry_auth: BTreeMap<String, String>,
+    /// The stack file for the editor of the web UI.
     pub source: Option<StackSource>,
 }
 
@@ -75,14 +76,14 @@ text_enum! {
 }
 
 /// A stack file before interpolation. The managers keep it for the editor of the web UI.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackSource {
     pub text: String,
 }
 
 /// A stack file, and everything that it may read.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConvertRequest {
     pub text: String,
@@ -91,7 +92,7 @@ pub struct ConvertRequest {
     pub variables: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConvertResponse {
     /// `None` if a diagnostic is an error.
@@ -102,7 +103,7 @@ pub struct ConvertResponse {
 }
 
 /// An error or a warning about a stack file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Diagnostic {
     pub message: String,

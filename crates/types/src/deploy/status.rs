@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The response to an accepted deployment or rollback of a stack.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeployStarted {
     /// The [`Deployment::number`].
@@ -15,7 +15,7 @@ pub struct DeployStarted {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Deployment {
     /// Rises with each deployment, also with one that makes no revision.
@@ -47,7 +47,7 @@ impl Outcome {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceProgress {
     pub name: String,
@@ -79,7 +79,7 @@ text_enum! {
 }
 
 /// An entry in the history of a stack or a service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Revision {
     /// Counts from 1.
@@ -93,7 +93,7 @@ pub struct Revision {
 }
 
 /// A canary that waits for its promotion.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CanaryStatus {
     pub stable: CanaryGroup,
@@ -111,19 +111,22 @@ pub struct CanaryStatus {
 }
 
 /// The old or the new tasks of a service with a canary.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CanaryGroup {
+    /// The image of these tasks.
     pub image: String,
     pub running: u64,
+    /// The desired number of tasks.
     pub desired: u64,
     /// The requests that the proxies have reported during the canary.
     pub requests: u64,
+    /// The failed connections and the responses with a status from 500 to 599.
     pub failed_requests: u64,
 }
 
 /// The versions of a secret or config that services run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PayloadUsage {
     #[serde(rename = "ID")]

@@ -177,7 +177,7 @@ impl Metric {
 }
 
 /// Both amounts are per replica, in the unit of the metric.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MetricFigures {
     pub metric: Metric,
@@ -192,7 +192,7 @@ impl fmt::Display for MetricFigures {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ScalingDecision {
     pub at: Timestamp,
@@ -205,13 +205,14 @@ pub struct ScalingDecision {
 }
 
 /// The response of `GET /swarm/services/{id}/autoscale`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AutoscaleStatus {
     pub min: u64,
     pub max: u64,
     pub replicas: u64,
     pub paused: bool,
+    /// Per replica, in cores, bytes, or requests per second.
     pub metrics: Vec<MetricFigures>,
     pub obstacle: Option<Obstacle>,
     pub message: String,

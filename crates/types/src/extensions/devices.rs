@@ -10,7 +10,7 @@ const COUNTED_PATHS: [&str; 4] = ["/dev/ttyUSB", "/dev/ttyACM", "/dev/serial/by-
 const LINK_FOLDERS: [&str; 3] = ["/dev/serial", "/dev/serial/by-id", "/dev/serial/by-path"];
 
 /// An entry of `GET /swarm/nodes/{id}/devices`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeviceStatus {
     pub names: Vec<String>,

@@ -84,7 +84,7 @@ impl HostOption {
 }
 
 /// The response of `GET /swarm/stacks/{id}/host-access`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackHostAccess {
     /// The setting of the cluster.

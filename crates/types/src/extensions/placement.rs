@@ -64,7 +64,7 @@ pub(super) fn parse_names(value: &str) -> Option<Vec<String>> {
 }
 
 /// The response of the endpoints under `/swarm/rebalance`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rebalance {
     pub moves: Vec<TaskMove>,
@@ -81,7 +81,7 @@ impl Rebalance {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskMove {
     #[serde(rename = "ServiceID")]
@@ -96,7 +96,7 @@ pub struct TaskMove {
     pub error: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SkippedService {
     pub service: String,

@@ -103,7 +103,7 @@ impl RunState {
 }
 
 /// A run, or the record of consecutive occurrences that were skipped for one reason.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Run {
     /// One more than the `JobIteration` of its tasks. `None` for skipped occurrences.
@@ -120,7 +120,7 @@ pub struct Run {
 }
 
 /// The response to `GET /swarm/services/{id}/runs`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ScheduleStatus {
     /// Empty after the removal of the label.
@@ -133,7 +133,7 @@ pub struct ScheduleStatus {
     pub runs: Vec<RunStatus>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RunStatus {
     #[serde(flatten)]
@@ -142,7 +142,7 @@ pub struct RunStatus {
     pub tasks: Vec<RunTask>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RunTask {
     #[serde(rename = "ID")]
@@ -156,7 +156,7 @@ pub struct RunTask {
 }
 
 /// The response to `POST /swarm/services/{id}/run`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StartedRun {
     pub number: u64,

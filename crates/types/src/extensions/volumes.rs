@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const STICKY_LABEL: &str = "swarm.volume.sticky";
 /// A volume of the local driver with one of these types keeps no data on its node.
 const REMOTE_TYPES: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "tmpfs"];
+/// A bind mount below these paths holds sockets, devices or settings that each host has.
+const SYSTEM_PATHS: [&str; 7] = ["/run", "/var/run", "/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
 
 /// Returns the value of [`STICKY_LABEL`].
 #[must_use]
@@ -34,6 +36,16 @@ pub fn local_volume_sources(template: &TaskSpec) -> impl Iterator<Item = &str> {
 #[must_use]
 pub fn has_local_data(template: &TaskSpec) -> bool {
     mounts(template).any(|mount| is_local_volume(mount) || mount.kind == MountType::Bind && !mount.read_only)
+}
+
+/// Returns the sources of the writable binds that may hold data.
+pub fn data_bind_sources(template: &TaskSpec) -> impl Iterator<Item = &str> {
+    let binds = mounts(template).filter(|mount| mount.kind == MountType::Bind && !mount.read_only).map(|mount| mount.source.as_str());
+    binds.filter(|source| !SYSTEM_PATHS.iter().any(|path| std::path::Path::new(source).starts_with(path)))
+}
+
+pub fn anonymous_volume_targets(template: &TaskSpec) -> impl Iterator<Item = &str> {
+    mounts(template).filter(|mount| mount.kind == MountType::Volume && mount.source.is_empty()).map(|mount| mount.target.as_str())
 }
 
 fn mounts(template: &TaskSpec) -> impl Iterator<Item = &Mount> {
@@ -78,7 +90,7 @@ impl MovePhase {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeMoveStatus {
     #[serde(rename = "ID")]
@@ -96,7 +108,7 @@ pub struct VolumeMoveStatus {
 }
 
 /// The data of one slot in one local volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeUse {
     pub volume: String,
@@ -110,6 +122,13 @@ pub struct VolumeUse {
 }
 
 impl VolumeUse {
+    /// Says what a drain of its node does to the slot.
+    #[must_use]
+    pub fn describe_drain(&self) -> String {
+        let effect = if self.sticky { "stops, and cannot run on another node" } else { "starts on another node without that data" };
+        format!("volume {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name())
+    }
+
     /// Returns a name such as `db.1`.
     #[must_use]
     pub fn slot_name(&self) -> String {

@@ -8,7 +8,7 @@ pub type Labels = BTreeMap<String, String>;
 /// The version of a stored object: the Raft log index of its last change.
 ///
 /// A write names the version it read; a different stored one is a conflict ("update out of sequence").
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 pub struct Version {
     /// Raft log index; zero means "never stored".
     #[serde(rename = "Index", default, skip_serializing_if = "is_default")]

@@ -233,3 +233,5 @@ impl Subnet {
 fn null_is_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
+
+crate::schema::inline_schema!(NetworkCreate: {"type": "object", "description": "The body of Docker's `POST /networks/create`."});

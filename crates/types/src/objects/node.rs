@@ -167,7 +167,7 @@ impl NodeDevice {
 }
 
 /// An operating system and architecture, as the engine names them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
     /// Such as `x86_64`; empty matches all.

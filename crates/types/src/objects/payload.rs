@@ -127,6 +127,10 @@ impl TaskSpec {
     }
 }
 
+crate::schema::inline_schema!(Payload: {"type": "string", "contentEncoding": "base64"});
+
+crate::schema::inline_schema!(PayloadSpec: {"type": "object", "description": "Docker's `SecretSpec` or `ConfigSpec`."});
+
 #[cfg(test)]
 mod tests {
     use super::*;

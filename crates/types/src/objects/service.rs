@@ -256,3 +256,5 @@ pub struct VirtualIp {
     #[serde(rename = "Addr", skip_serializing_if = "String::is_empty")]
     pub addr: String,
 }
+
+crate::schema::inline_schema!(ServiceSpec: {"type": "object", "description": "Docker's `ServiceSpec`."});

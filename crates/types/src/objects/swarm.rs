@@ -313,3 +313,5 @@ pub struct RemoteManager {
     #[serde(rename = "Addr")]
     pub addr: String,
 }
+
+crate::schema::inline_schema!(JoinRequest: {"type": "object", "description": "The body of Docker's `POST /swarm/join`."});

@@ -16,9 +16,10 @@ pub const TRAILER: &[u8] = b"\nend of swarm backup\n";
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 /// The origin of a backup, and the number of its objects by kind.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupHeader {
+    /// The layout of the stream. This release writes 1.
     pub format: u32,
     /// The version of the manager that wrote the backup.
     pub version: String,

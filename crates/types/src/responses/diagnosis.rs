@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The kernel and DNS state of a node, as its agent observed it before any repair.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeDiagnosis {
     #[serde(rename = "NodeID")]
@@ -18,6 +18,7 @@ pub struct NodeDiagnosis {
     pub problems: Vec<String>,
     /// The number of externally changed entries that the agent has repaired since it started.
     pub repaired: u64,
+    /// The networks that the node needs.
     pub networks: Vec<NetworkDiagnosis>,
     /// The handovers that the node has applied, by the name of the service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -28,7 +29,7 @@ pub struct NodeDiagnosis {
 }
 
 /// One network on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkDiagnosis {
     #[serde(rename = "ID")]
@@ -41,7 +42,7 @@ pub struct NetworkDiagnosis {
 }
 
 /// The entries of one kind.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DiagnosedEntries {
     pub desired: u64,

@@ -14,9 +14,10 @@ text_enum! {
 }
 
 /// The result of one check.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Finding {
+    /// With `warning` the cluster works, but a failure is near or a feature is unavailable.
     pub severity: Severity,
     /// `None` for the whole cluster, and for a host outside a swarm.
     #[serde(rename = "NodeID")]
@@ -25,6 +26,7 @@ pub struct Finding {
     pub hostname: String,
     /// A stable name for scripts. `docs/guides/troubleshooting.md` lists the names.
     pub check: String,
+    /// What the check observed.
     pub message: String,
     /// The action that the operator should take. Empty if the check passed.
     pub advice: String,

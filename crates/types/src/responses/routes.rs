@@ -3,7 +3,7 @@
 use crate::{Finding, Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteList {
     /// While the proxy is off, there are no routes.
@@ -15,13 +15,14 @@ pub struct RouteList {
 }
 
 /// A route, or a service whose labels have problems and define no route.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteStatus {
     /// The name in metrics and logs. Empty for a service without a route.
     pub name: String,
     /// The host and the path, or the rule if it has other conditions.
     pub host: String,
+    /// The name of the service that has the labels.
     pub service: String,
     pub healthy_tasks: u64,
     pub desired_tasks: u64,
@@ -31,7 +32,7 @@ pub struct RouteStatus {
 }
 
 /// The certificate that the proxies serve for one name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CertificateStatus {
     pub name: String,

@@ -43,16 +43,20 @@ const READ_INDEX_WAIT: Duration = Duration::from_millis(500);
 const RESULT_BYTES_MAX: usize = 6 << 20;
 const RESERVATION_BYTES: usize = 256 << 10;
 
-#[derive(Deserialize)]
+/// Sent by the client. It replaces all subscriptions. Each entry is `NAME?PARAMETERS`.
+#[derive(Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct WatchRequest {
+pub(super) struct WatchRequest {
     queries: BTreeSet<String>,
 }
 
-#[derive(Serialize)]
+/// Sent at once for a new query, at most once a second for changes, and at least every five seconds.
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct WatchMessage {
+pub(super) struct WatchMessage {
+    /// The clock of the manager.
     time: Timestamp,
+    /// By query. The first result, and the one after an error, is never a patch.
     results: BTreeMap<String, QueryResult>,
 }
 

@@ -5,6 +5,7 @@ pub(super) mod adopted_mounts;
 mod autoscale;
 pub(super) mod host_access;
 pub(super) mod logs;
+pub(super) mod plan;
 mod random_names;
 pub(super) mod revisions;
 pub(super) mod schedules;
@@ -89,9 +90,9 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
     json(StatusCode::CREATED, &CreateResponse { id, warnings: warnings(context, request, id, warning) })
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct UpdateResponse {
+pub(super) struct UpdateResponse {
     /// `null` if there are none, as in Docker.
     warnings: Option<Vec<String>>,
 }

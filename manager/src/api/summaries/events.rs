@@ -6,12 +6,13 @@ use swarm_access::View;
 use swarm_summary::{Kind, Page, Parameters, Reference};
 use swarm_types::Timestamp;
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct EventRow {
     time: Timestamp,
     object: Reference,
     action: &'static str,
+    /// For example "replicas 2 → 3". May be empty.
     detail: String,
 }
 

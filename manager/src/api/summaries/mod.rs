@@ -4,7 +4,7 @@
 //! - All summaries together use at most one thread, which is none of the runtime's. Clients take turns (`work_queue.rs`).
 //! - Only clients with equal rights share a [`Snapshot`], and a snapshot exists only while a client holds it.
 
-mod catalog;
+pub(super) mod catalog;
 mod events;
 mod peers;
 mod snapshot;

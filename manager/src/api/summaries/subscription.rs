@@ -20,12 +20,16 @@ const PAUSE_PER_COST: u32 = 250;
 /// The measured cost includes the waits of an overloaded host, which must not freeze a screen.
 const PAUSE_MAX: Duration = Duration::from_millis(4500);
 
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, schemars::JsonSchema)]
 #[serde(rename_all_fields = "PascalCase")]
 pub(in crate::api) enum QueryResult {
-    Value(Arc<RawValue>),
-    Patch(Box<RawValue>),
-    Error { status: u16, message: String },
+    Value(#[schemars(with = "serde_json::Value")] Arc<RawValue>),
+    /// RFC 6902.
+    Patch(#[schemars(with = "serde_json::Value")] Box<RawValue>),
+    Error {
+        status: u16,
+        message: String,
+    },
 }
 
 pub(in crate::api) struct Subscription {

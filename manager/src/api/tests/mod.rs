@@ -13,6 +13,7 @@ mod nodes;
 mod payloads;
 mod port;
 mod proxy_admission;
+pub(super) mod reference;
 mod services;
 mod stacks;
 mod swarm;
@@ -132,8 +133,10 @@ impl World {
     }
 
     async fn raw(&self, method: Method, path: &str, body: impl Into<Body>) -> (StatusCode, Value) {
-        let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
-        read(self.send(request.body(body.into()).unwrap()).await).await
+        let request = Request::builder().method(&method).uri(path).header("content-type", "application/json");
+        let (status, response) = read(self.send(request.body(body.into()).unwrap()).await).await;
+        reference::check_response(method.as_str(), path, status.as_u16(), &response);
+        (status, response)
     }
 
     async fn get(&self, path: &str) -> (StatusCode, Value) {

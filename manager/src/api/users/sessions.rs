@@ -24,19 +24,25 @@ use swarm_types::{
 
 const SECRET_BYTES: usize = 16;
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub(in crate::api) struct SessionCreate {
     pub(in crate::api) code: String,
 }
 
 /// A request needs both secrets.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(in crate::api) struct IssuedSession {
     pub(in crate::api) key: String,
     pub(in crate::api) cookie: String,
     pub(in crate::api) expires_at: Timestamp,
+}
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::api) struct SessionKey {
+    pub(in crate::api) key: String,
 }
 
 pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiResult {

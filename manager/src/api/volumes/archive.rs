@@ -102,7 +102,15 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
     stream.reader.wait_for_success().await?;
     let others = request.recorded_nodes().into_iter().filter(|other| *other != node);
     let warnings = others.map(|other| format!("volume {volume} is also on node {}, whose tasks keep that copy", request.hostname(other)));
-    json(StatusCode::OK, &serde_json::json!({"Node": request.hostname(node), "Warnings": Vec::from_iter(warnings)}))
+    json(StatusCode::OK, &ImportedVolume { node: request.hostname(node).to_string(), warnings: warnings.collect() })
+}
+
+#[derive(serde::Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::api) struct ImportedVolume {
+    /// The host name.
+    node: String,
+    warnings: Vec<String>,
 }
 
 async fn upload(body: &mut Body, writer: &mut MessageWriter) -> ApiResult<()> {

@@ -26,9 +26,9 @@ const VOLUMES_PER_NODE_MAX: usize = 20_000;
 
 type NodeLists = BTreeMap<NodeId, Result<Vec<ListedVolume>, VolumeError>>;
 
-#[derive(Serialize)]
+#[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-struct VolumeRow {
+struct VolumeCopy {
     name: String,
     driver: String,
     scope: String,
@@ -37,9 +37,18 @@ struct VolumeRow {
     #[serde(rename = "NodeID")]
     node_id: NodeId,
     node: String,
+    /// The bytes of all files.
     size: Option<u64>,
     services: BTreeSet<String>,
+    /// Empty, `moving`, `incomplete`, `missing`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
     state: &'static str,
+}
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::api) struct VolumeListing {
+    volumes: Vec<VolumeCopy>,
+    warnings: Vec<String>,
 }
 
 pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
@@ -62,7 +71,7 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest, view: 
         }
     }
     rows.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
-    json(StatusCode::OK, &serde_json::json!({"Volumes": rows, "Warnings": warnings}))
+    json(StatusCode::OK, &VolumeListing { volumes: rows, warnings })
 }
 
 pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, with_sizes: bool) -> ApiResult<NodeLists> {
@@ -81,7 +90,7 @@ pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, w
 }
 
 /// Returns the recorded copies that their nodes have not listed.
-fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeRow> {
+fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeCopy> {
     let copies = state.volumes().iter().flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy.state)));
     let rows = copies.filter_map(|(name, node, copy)| {
         let text = match (lists.get(&node), copy) {
@@ -92,12 +101,12 @@ fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeRow> {
             _ => "unreachable",
         };
         let volume = ListedVolume { name: name.clone(), driver: "local".into(), scope: "local".into(), ..ListedVolume::default() };
-        Some(VolumeRow { state: text, ..describe(state, node, volume) })
+        Some(VolumeCopy { state: text, ..describe(state, node, volume) })
     });
     rows.collect()
 }
 
-fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeRow {
+fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
     let ListedVolume { name, driver, scope, mountpoint, labels, bytes: size, is_staging } = volume;
     let record = state.volumes().named(&name);
     let copy = record.and_then(|record| record.copies.get(&node_id));
@@ -113,5 +122,16 @@ fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeRow {
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => "",
     };
-    VolumeRow { name, driver, scope, mountpoint, labels, node_id, node: hostname.cloned().unwrap_or_default(), size, services, state: text }
+    VolumeCopy {
+        name,
+        driver,
+        scope,
+        mountpoint,
+        labels,
+        node_id,
+        node: hostname.cloned().unwrap_or_default(),
+        size,
+        services,
+        state: text,
+    }
 }

@@ -3,8 +3,7 @@
   import { openAction } from "../../actions/action.svelte";
   import { endCanary } from "../../actions/deployments";
   import { can } from "../../api/connection.svelte";
-  import type { CanaryGroup, CanaryStatus } from "../../api/deployments";
-  import type { ServiceRow } from "../../api/summaries";
+  import type { CanaryGroup, CanaryStatus, ServiceRow } from "../../api/schema";
   import Bar from "../../components/Bar.svelte";
   import Prose from "../../components/Prose.svelte";
   import { count, integer, shortenDigest } from "../../lib/format";

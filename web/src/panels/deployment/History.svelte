@@ -3,7 +3,7 @@
   import { openAction } from "../../actions/action.svelte";
   import { restoreService, restoreStack } from "../../actions/deployments";
   import { can, live } from "../../api/connection.svelte";
-  import { fetchDiff } from "../../api/deployments";
+  import { call } from "../../api/http";
   import { messageOf } from "../../api/http";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
@@ -81,7 +81,7 @@
       <h2 class="grow nowrap">Changes</h2>
       <div class="row nowrap">{@render choice("from", from)}{@render choice("to", to)}</div>
     </header>
-    {#await fetchDiff(kind, name, from, to)}
+    {#await call("get", `/swarm/${kind}s/{id}/diff`, { id: name, query: { from, to } })}
       <Skeleton />
     {:then objects}
       {#if objects.length}<div class="padded"><ObjectChanges {objects} /></div>{:else}<Empty title="No visible difference" />{/if}

@@ -1,7 +1,7 @@
 <!-- @component The newest deployment of a stack. A successful one takes one line. -->
 <script lang="ts">
   import { can } from "../../api/connection.svelte";
-  import type { Deployment } from "../../api/deployments";
+  import type { Deployment } from "../../api/schema";
   import Bar from "../../components/Bar.svelte";
   import Prose from "../../components/Prose.svelte";
   import Status from "../../components/Status.svelte";

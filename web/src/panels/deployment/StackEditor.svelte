@@ -5,7 +5,7 @@
   import { deployStack } from "../../actions/deployments";
   import type { Draft } from "../../actions/draft.svelte";
   import { encodeBase64, stackField } from "../../actions/edit";
-  import type { Diagnostic } from "../../api/deployments";
+  import type { Diagnostic } from "../../api/schema";
   import { messageOf } from "../../api/http";
   import Prose from "../../components/Prose.svelte";
   import { download } from "../../lib/download";

@@ -6,7 +6,7 @@
   import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
   import { tags } from "@lezer/highlight";
   import { onMount } from "svelte";
-  import type { Diagnostic } from "../../api/deployments";
+  import type { Diagnostic } from "../../api/schema";
   import { diagnosticMarks, setDiagnostics } from "./diagnostics";
 
   let { text = $bindable(), diagnostics, example }: { text: string; diagnostics: Diagnostic[]; example: string } = $props();

@@ -2,7 +2,7 @@
 
 import { StateEffect, StateField, type Text } from "@codemirror/state";
 import { Decoration, EditorView } from "@codemirror/view";
-import type { Diagnostic } from "../../api/deployments";
+import type { Diagnostic } from "../../api/schema";
 
 export const setDiagnostics = StateEffect.define<Diagnostic[]>();
 

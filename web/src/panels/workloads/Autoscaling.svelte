@@ -1,7 +1,6 @@
 <!-- @component The load of an autoscaled service against its targets, and the last decisions. -->
 <script lang="ts">
   import { poll } from "../../api/connection.svelte";
-  import type { AutoscaleStatus } from "../../api/workloads";
   import Bar from "../../components/Bar.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import Prose from "../../components/Prose.svelte";
@@ -15,7 +14,7 @@
     requests: { name: "Requests", format: (value: number) => `${decimal(value)}/s` },
   };
 
-  const source = poll<AutoscaleStatus>(`/swarm/services/${encodeURIComponent(route.id)}/autoscale`);
+  const source = poll("/swarm/services/{id}/autoscale", route.id);
 </script>
 
 <section class="card" aria-label="Autoscaling">

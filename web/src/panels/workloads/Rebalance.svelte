@@ -3,13 +3,13 @@
   import { openAction } from "../../actions/action.svelte";
   import { cancelRebalance } from "../../actions/nodes";
   import { poll } from "../../api/connection.svelte";
-  import type { Rebalance, TaskMove } from "../../api/workloads";
+  import type { Rebalance, TaskMove } from "../../api/schema";
   import Bar from "../../components/Bar.svelte";
   import { count } from "../../lib/format";
 
   const SHOWN_FAILURES_MAX = 5;
 
-  const source = poll<Rebalance>("/swarm/rebalance");
+  const source = poll("/swarm/rebalance");
   const moves = $derived(source.value?.Moves ?? []);
   const inState = (...states: TaskMove["State"][]) => moves.filter((move) => states.includes(move.State));
 </script>

@@ -3,8 +3,7 @@
   import { openAction } from "../../actions/action.svelte";
   import { controlJob } from "../../actions/workloads";
   import { can, connection } from "../../api/connection.svelte";
-  import type { ServiceRow } from "../../api/summaries";
-  import type { Run, ScheduleStatus } from "../../api/workloads";
+  import type { RunStatus, ScheduleStatus, ServiceRow } from "../../api/schema";
   import Empty from "../../components/Empty.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
@@ -13,7 +12,7 @@
 
   let { service, schedule }: { service: ServiceRow; schedule: ScheduleStatus } = $props();
   const toggle = $derived(schedule.Suspended ? "Resume" : "Suspend");
-  const seconds = ({ StartedAt, EndedAt }: Run) =>
+  const seconds = ({ StartedAt, EndedAt }: RunStatus) =>
     Math.max(0, (EndedAt ? Date.parse(EndedAt) : connection.now) - Date.parse(StartedAt)) / 1000;
 </script>
 

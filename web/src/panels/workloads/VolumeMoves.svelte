@@ -3,14 +3,14 @@
   import { openAction } from "../../actions/action.svelte";
   import { cancelMove } from "../../actions/volumes";
   import { connection, poll } from "../../api/connection.svelte";
-  import type { VolumeMove } from "../../api/workloads";
+  import type { VolumeMoveStatus } from "../../api/schema";
   import Prose from "../../components/Prose.svelte";
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { bytes, capitalize } from "../../lib/format";
 
   const RECENT_MS = 3_600_000;
-  const STEPS: Partial<Record<VolumeMove["Phase"], string>> = {
+  const STEPS: Partial<Record<VolumeMoveStatus["Phase"], string>> = {
     copying: "Copying while the tasks run",
     preparing: "Preparing the new tasks",
     stopping: "Stopping the tasks",
@@ -18,7 +18,7 @@
     cancelling: "Returning to the source",
   };
 
-  const source = poll<VolumeMove[]>("/swarm/volume-moves");
+  const source = poll("/swarm/volume-moves");
   const moves = $derived(source.value?.filter((move) => STEPS[move.Phase] || connection.now - Date.parse(move.StartedAt) < RECENT_MS));
 </script>
 

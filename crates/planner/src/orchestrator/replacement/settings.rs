@@ -17,19 +17,19 @@ const HEALTH_RETRIES: u32 = 3;
 
 /// The update or rollback configuration that currently applies to a service.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct UpdateSettings {
-    pub(crate) parallelism: usize,
+pub struct UpdateSettings {
+    pub parallelism: usize,
     pub(crate) delay: Duration,
     pub(crate) monitor: Duration,
     pub(crate) failure_action: FailureAction,
     pub(crate) max_failure_ratio: f32,
-    pub(crate) start_first: bool,
+    pub start_first: bool,
     /// A new task must run within this time.
     pub(crate) progress_timeout: Duration,
 }
 
 impl UpdateSettings {
-    pub(crate) fn of(service: &Service) -> Self {
+    pub fn of(service: &Service) -> Self {
         let spec = &service.current.spec;
         let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
         let config = config.clone();

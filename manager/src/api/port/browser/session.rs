@@ -13,7 +13,7 @@ use crate::api::{
     status::{ApiResult, BodyError, json},
     users::{
         credentials::{SessionProof, host_of, join_host_port},
-        sessions::{IssuedSession, SessionCreate},
+        sessions::{IssuedSession, SessionCreate, SessionKey},
     },
 };
 use axum::{
@@ -22,17 +22,39 @@ use axum::{
 };
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use serde_json::json;
+use serde::Serialize;
 use std::{net::IpAddr, time::Duration};
 use swarm_access::{Denial, InvalidCredential, View};
 use swarm_engine_api::decode;
 use swarm_protocol::{Caller, Subject};
-use swarm_types::access::Right;
+use swarm_types::access::{Right, Rights};
 
 pub(in crate::api::port) const SESSION_PATH: &str = "/swarm/session";
 /// A stranger may send the body.
 const BODY_BYTES_MAX: usize = 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::api::port) struct Session {
+    user: String,
+    rights: Rights,
+    /// Every right that follows from `Rights`.
+    granted: Vec<Right>,
+    /// The host name of the manager that responds.
+    manager: String,
+    has_quorum: bool,
+    /// Empty for a client that sees only some stacks.
+    managers: Vec<ManagerLink>,
+}
+
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+struct ManagerLink {
+    name: String,
+    #[serde(rename = "URL")]
+    url: String,
+}
 
 pub(super) async fn log_in(port: &Port, source: IpAddr, caller: &Caller, request: &mut Request<Body>) -> ApiResult {
     if is_cross_origin(request, true) {
@@ -55,7 +77,7 @@ pub(super) async fn log_in(port: &Port, source: IpAddr, caller: &Caller, request
     port.limits.uses.add((Subject::Browser(link.id), source), 1);
     let seconds = expires_at.since(crate::now()).as_secs();
     let cookie = format!("{}={cookie}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict", cookie_name(request));
-    Ok(([(header::SET_COOKIE, cookie)], json(StatusCode::OK, &json!({"Key": key}))?).into_response())
+    Ok(([(header::SET_COOKIE, cookie)], json(StatusCode::OK, &SessionKey { key })?).into_response())
 }
 
 async fn read_small(body: Body) -> ApiResult<Bytes> {
@@ -69,15 +91,15 @@ pub(in crate::api::port) async fn inspect(PortRequest { context, view, watchdog,
     let rights = &principal.rights;
     let managers = state.managers().filter(|_| rights.cluster).filter_map(|node| {
         let address = join_host_port(host_of(node.manager_addr.as_ref()?), state.api_port()?.port);
-        Some(json!({"Name": node.api.description.hostname, "URL": format!("https://{address}/ui/")}))
+        Some(ManagerLink { name: node.api.description.hostname.clone(), url: format!("https://{address}/ui/") })
     });
-    let session = json!({
-        "User": principal.name.to_string(),
-        "Rights": rights,
-        "Granted": Vec::from_iter(Right::ALL.iter().filter(|right| rights.has(**right))),
-        "Manager": state.node(context.node_id).map_or("", |node| &node.api.description.hostname),
-        "HasQuorum": has_quorum,
-        "Managers": Vec::from_iter(managers),
-    });
+    let session = Session {
+        user: principal.name.to_string(),
+        rights: rights.clone(),
+        granted: Right::ALL.iter().copied().filter(|right| rights.has(*right)).collect(),
+        manager: state.node(context.node_id).map(|node| node.api.description.hostname.clone()).unwrap_or_default(),
+        has_quorum,
+        managers: managers.collect(),
+    };
     json(StatusCode::OK, &session)
 }

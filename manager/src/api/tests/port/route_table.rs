@@ -99,6 +99,7 @@ const EXPECTATIONS: &str = "
     GET /services/{id}/logs operator 200 404
     POST /services/create deployer 201 403
     POST /services/{id}/update operator 200 404
+    POST /swarm/services/{id}/plan operator 200 404
     GET /swarm/services/{id}/runs viewer 400 404
     POST /swarm/services/{id}/run operator 400 404
     POST /swarm/services/{id}/suspend operator 400 404
@@ -228,6 +229,10 @@ impl Shop {
         let line = route.replace("{id}", target).replace("{name}", target);
         let (method, path) = line.split_once(' ').unwrap();
         let (parent, operation) = path.rsplit_once('/').unwrap();
+        let (parent, operation) = match parent.strip_prefix("/swarm") {
+            Some(service) if operation == "plan" && kind_of(route) == "services" => (service, "update"),
+            _ => (parent, operation),
+        };
         let (query, body) = match operation {
             "create" => (String::new(), new_object(kind_of(route), "shop_new")),
             "update" => {
@@ -248,7 +253,9 @@ impl Shop {
         if operation == "logs" && status == 200 {
             return (status, String::new());
         }
-        (status, String::from_utf8_lossy(&response.collect().await.unwrap().to_bytes()).into_owned())
+        let text = String::from_utf8_lossy(&response.collect().await.unwrap().to_bytes()).into_owned();
+        reference::check_response(method, path, status, &serde_json::from_str(&text).unwrap_or_default());
+        (status, text)
     }
 }
 

@@ -55,7 +55,11 @@ impl Watcher {
     async fn ask(&mut self, query: &str) -> Value {
         self.request(&[]).await;
         self.request(&[query]).await;
-        self.next_result(query).await
+        let result = self.next_result(query).await;
+        if let Some(value) = result.get("Value") {
+            reference::check_response("GET", &format!("/swarm/summaries/{query}"), 200, value);
+        }
+        result
     }
 }
 

@@ -56,7 +56,10 @@ impl Client {
 
     async fn send(&self, request: http::request::Builder, body: String) -> ApiResponse {
         let request = request.header(headers::SUBJECT, self.subject.to_header()).header(headers::REGISTRY_AUTH, &self.registry_auth);
-        read(self.router.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap()).await
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        let response = read(self.router.clone().oneshot(Request::from_parts(head.clone(), Body::from(body))).await.unwrap()).await;
+        reference::check_response(head.method.as_str(), head.uri.path(), response.0.as_u16(), &response.1);
+        response
     }
 
     async fn get(&self, path: &str) -> ApiResponse {

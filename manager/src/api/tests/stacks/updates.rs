@@ -128,3 +128,23 @@ async fn the_errors_of_tasks_and_updates_hide_values_and_other_stacks() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_plan_of_an_update_stores_nothing_and_needs_the_rights_of_the_update() {
+    let (world, deployer) = shop().await;
+    let operator = Client::user(&world, UserRole::Operator, Some("shop")).await;
+    allowed(deployer.create(&with_container(service("shop_x"), "Env", json!(["KEY=private"]))).await);
+    world.task(1, stored(&world, "shop_x").id, 1, Some(2)).await;
+    let plan = async |client: &Client, pointer: &str, value: Value| {
+        let mut shown = allowed(client.get("/services/shop_x").await);
+        let path = format!("/swarm/services/shop_x/plan?version={}", shown["Version"]["Index"]);
+        client.post(&path, &with(shown["Spec"].take(), pointer, value)).await
+    };
+    let before = world.store.state().applied();
+    let image = allowed(plan(&deployer, "/TaskTemplate/ContainerSpec/Image", json!("nginx:2")).await);
+    assert_eq!(image["Changes"][0]["Effect"], "replaces 1 task, because the image changes. An old task stops before the new one starts");
+    let restart = allowed(plan(&operator, "/TaskTemplate/ForceUpdate", json!(1)).await).to_string();
+    assert!(restart.contains("replaces 1 task") && !restart.contains("private"), "{restart}");
+    assert_eq!(world.store.state().applied(), before);
+    denied(plan(&operator, "/TaskTemplate/ContainerSpec/Env", json!(["KEY=private"])).await, "'deploy'");
+}

@@ -1,0 +1,28 @@
+//! Admits an update and discards it, to learn what it changes.
+
+use super::admission::UpdateService;
+use crate::api::{
+    Context,
+    admission::{StatelessSteps as _, plan_write},
+    commit::{check_ownership, hide_other_stacks},
+    request::ApiRequest,
+    stack_policy,
+    stacks::staging::Staging,
+    status::{ApiResult, json},
+};
+use http::StatusCode;
+use swarm_access::View;
+use swarm_deploy::plan_update;
+
+pub(in crate::api) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let update = UpdateService::decode(request)?.complete().validate(request)?;
+    let mut write = plan_write(&update, context, view, &request.target).map_err(|error| hide_other_stacks(view, error))?;
+    check_ownership(view, &write.changes)?;
+    stack_policy::enforce(view, &mut write.changes, write.only_scales)?;
+    let mut staging = Staging::new(context, view, "");
+    staging.add(write.guards, write.changes)?;
+    let (id, warning) = write.output;
+    let mut plan = plan_update(&view.state, staging.view(), id);
+    plan.warnings.extend(warning);
+    json(StatusCode::OK, &plan)
+}
