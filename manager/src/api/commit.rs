@@ -82,8 +82,8 @@ pub(super) async fn commit<T>(
             }
             Err(ProposeError::NotLeader(_)) => return Err(ApiError::NotLeading),
             Err(ProposeError::Unconfirmed) => return Err(ApiError::Unconfirmed),
-            Err(ProposeError::TooLarge(refused)) => return Err(ApiError::TooLarge(refused)),
-            Err(ProposeError::Unavailable(error)) => return Err(ApiError::Unavailable(error)),
+            Err(ProposeError::TooLarge(refused)) => return Err(refused.into()),
+            Err(ProposeError::Unavailable(error)) => return Err(error.into()),
             Err(ProposeError::DiskFull(reason)) => return Err(ApiError::DiskFull(reason)),
             Err(ProposeError::Closed(reason)) => return Err(ApiError::Closed(reason)),
         }
@@ -132,7 +132,7 @@ pub(super) fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
         }
         _ => return error,
     };
-    ApiError::InUseElsewhere(object)
+    ApiError::bad_request(format!("{object} is in use outside of your stacks"))
 }
 
 fn require_writable(state: &State) -> Result<(), ApiError> {

@@ -8,29 +8,36 @@ use crate::{
     store::BatchTooLarge,
     version_gate::FeatureUnavailable,
 };
+use GrpcCode::*;
+use WireFormat::{Plain, Rpc};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
+use std::fmt::Display;
 use swarm_access::{Denial, InvalidCredential, PolicyError};
 use swarm_deploy::RevisionError;
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_pki::ClockFault;
-use swarm_planner::{ConstraintError, CreateNetworkError, NetworkInUse};
+use swarm_planner::{
+    CanaryError, ConstraintError, CreateNetworkError, NetworkInUse, RebalanceRunning, RunError, ScheduleError, SidecarError,
+    UnresolvedVolume, VolumeError,
+};
 use swarm_protocol::{NO_LEADER, headers};
 use swarm_summary::SummaryError;
 use swarm_types::{
     ApiVersion, MalformedLabel, NodeId, ServiceId,
     access::Right,
     limits::REQUEST_BYTES_MAX,
+    placement::AffinityError,
     validate::{InvalidNetwork, InvalidPayload, InvalidReference, InvalidSpec, InvalidSwarmSpec, MalformedSpec, PortInUse},
 };
 
 /// A gRPC status code. Docker includes its name in messages and derives the HTTP status from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum GrpcCode {
+pub enum GrpcCode {
     InvalidArgument,
     AlreadyExists,
     FailedPrecondition,
@@ -110,6 +117,9 @@ pub(super) type ApiResult<T = Response> = Result<T, ApiError>;
 /// The messages are Docker's where it has one.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
+    /// An error on which only the client acts. A handler needs no variant of its own for it.
+    #[error("{message}")]
+    Response { format: WireFormat, message: String },
     #[error("page not found")]
     PageNotFound,
     #[error(transparent)]
@@ -132,57 +142,14 @@ pub enum ApiError {
     VersionTooOld(ApiVersion),
     #[error("client version {0} is too new. Maximum supported API version is {newest}", newest = ApiVersion::NEWEST)]
     VersionTooNew(ApiVersion),
-    #[error(transparent)]
-    User(#[from] UserError),
-    #[error(transparent)]
-    Issue(#[from] swarm_pki::IssueError),
-    #[error("port '{0}' is already in use by the API of the managers")]
-    PortOfApi(u16),
     #[error("the API needs port {port}, which service '{service}' publishes; remove that port or choose another with --api-port")]
     ApiPortPublished { port: u16, service: String },
-    /// Replaces an error that would name the other service.
-    #[error("{0} is in use outside of your stacks")]
-    InUseElsewhere(String),
-    #[error(transparent)]
-    Body(#[from] BodyError),
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
-    #[error(transparent)]
-    Query(#[from] QueryError),
     #[error("`since` time ({since}) cannot be after `until` time ({until})")]
     EventTimes { since: String, until: String },
     #[error(transparent)]
-    Logs(#[from] LogsError),
-    #[error(transparent)]
-    Filter(#[from] FilterError),
-    #[error(transparent)]
     Resolve(#[from] ResolveError),
-    #[error(transparent)]
-    SummaryParameter(SummaryError),
-    #[error(transparent)]
-    Unsupported(#[from] UnsupportedFeature),
-    #[error(transparent)]
-    Malformed(#[from] MalformedSpec),
-    #[error(transparent)]
-    Invalid(#[from] InvalidSpec),
-    #[error(transparent)]
-    Constraint(#[from] ConstraintError),
-    #[error(transparent)]
-    Affinity(#[from] swarm_types::placement::AffinityError),
-    #[error(transparent)]
-    RebalanceRunning(#[from] swarm_planner::RebalanceRunning),
-    #[error(transparent)]
-    Label(#[from] MalformedLabel),
-    #[error("the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster")]
-    AccountWithoutStack,
     #[error("invalid label swarm.autoscale: {0}")]
     Autoscale(swarm_types::autoscale::AutoscaleError),
-    #[error(transparent)]
-    Volume(#[from] swarm_planner::VolumeError),
-    #[error(transparent)]
-    UnresolvedVolume(#[from] swarm_planner::UnresolvedVolume),
-    #[error("{0} needs host access, which is off; an admin turns it on with `swarm update --host-access=on`")]
-    HostAccessOff(String),
     #[error(
         "host access cannot be turned {setting} while services have labels for it: {services}; \
          remove the labels or the services, and let their updates complete"
@@ -190,70 +157,31 @@ pub enum ApiError {
     HostAccessInUse { setting: &'static str, services: String },
     #[error("encryption stays off, because it could cut off these nodes:\n{}", obstacles.join("\n"))]
     EncryptionUnavailable { obstacles: Vec<String> },
-    #[error(transparent)]
-    Canary(#[from] swarm_planner::CanaryError),
-    #[error(transparent)]
-    Sidecar(#[from] swarm_planner::SidecarError),
-    #[error(transparent)]
-    Policy(#[from] PolicyError),
-    #[error(transparent)]
-    Schedule(#[from] swarm_planner::ScheduleError),
-    #[error(transparent)]
-    Run(#[from] swarm_planner::RunError),
-    #[error(transparent)]
-    Revision(#[from] RevisionError),
     /// A stack cannot be deployed. The message names the objects at fault.
     #[error("{message}")]
     Stack { status: StatusCode, message: String },
     #[error("the request has more than {limit} {items}")]
     TooManyItems { items: &'static str, limit: usize },
     #[error(transparent)]
-    Unavailable(Box<FeatureUnavailable>),
-    /// A template in the container spec cannot be expanded.
-    #[error("{0}")]
-    Template(String),
-    #[error(transparent)]
     PortInUse(#[from] PortInUse),
-    #[error(transparent)]
-    Swarm(#[from] InvalidSwarmSpec),
-    #[error("invalid {kind}: {word:?}")]
-    InvalidNodeField { kind: &'static str, word: String },
     #[error("name conflicts with an existing object: service {0} already exists")]
     ServiceExists(String),
     #[error(transparent)]
-    Network(#[from] InvalidNetwork),
-    #[error(transparent)]
-    CreateNetwork(#[from] CreateNetworkError),
-    #[error(transparent)]
     NetworkInUse(#[from] NetworkInUse),
-    #[error("{found} matches found based on ID prefix: network {input} is ambiguous")]
-    AmbiguousNetwork { input: String, found: usize },
     #[error("Service cannot be explicitly attached to the ingress network {0:?}")]
     ExplicitIngress(String),
-    #[error("service needs ingress network, but no ingress network is present")]
-    NoIngress,
     #[error("{}", .0.join("; "))]
     Routes(Vec<String>),
     #[error("the proxy needs port {port}, which service '{service}' publishes; remove that port or choose other ports for the proxy")]
     ProxyPort { port: u32, service: String },
-    #[error(transparent)]
-    Payload(#[from] InvalidPayload),
-    #[error(transparent)]
-    Reference(#[from] InvalidReference),
     #[error("{kind}{} not found: {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))]
     PayloadsMissing { kind: &'static str, names: Vec<String> },
-    #[error("{kind} {name} already exists")]
-    PayloadExists { kind: &'static str, name: String },
     #[error("{kind} '{name}' is in use by the following {}: {}", if services.len() == 1 { "service" } else { "services" }, services.join(", "))]
     PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
-    #[error("only updates to Labels are allowed")]
-    OnlyLabels,
     #[error("the template driver of a {0} cannot change; use a new name")]
     TemplatingChange(&'static str),
     #[error("a secret with the label swarm.certificate must hold a certificate chain and its key, but {0}")]
     CertificateSecret(swarm_pki::InvalidServerCertificate),
-    #[error("invalid {0} version")]
-    PayloadVersion(&'static str),
     /// The object changed since the version that the request names.
     #[error("update out of sequence")]
     OutOfSequence,
@@ -263,27 +191,10 @@ pub enum ApiError {
     ModeChange,
     #[error("service {0} does not have a previous spec")]
     NoPreviousSpec(ServiceId),
-    #[error("service does not have a previous spec")]
-    NoPreviousAuth,
-    #[error("unsupported registryAuthFrom value")]
-    RegistryAuthFrom,
-    #[error("unrecognized rollback option {0}")]
-    RollbackOption(String),
     #[error("node {0} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")]
     RemoveManager(NodeId),
-    #[error("node {0} is not down and can't be removed")]
-    RemoveReady(NodeId),
-    #[error("attempting to demote the last manager of the swarm")]
-    DemoteLast,
-    /// With its wrong clock, the node could not obtain or keep a manager certificate.
-    #[error("node {0} cannot be promoted, it reports: {1}")]
-    PromoteClock(NodeId, String),
-    #[error("can't remove member from the raft: this would result in a loss of quorum")]
-    DemoteQuorum,
     #[error("error loading cluster rootCA for update")]
     RootCa,
-    #[error(transparent)]
-    Rotation(#[from] RotationError),
     /// There is no cluster object yet.
     #[error("This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.")]
     NotReady,
@@ -307,19 +218,12 @@ pub enum ApiError {
     AuditRecord(StatusCode),
     #[error("No such {kind}: {input}")]
     NoSuch { kind: &'static str, input: String },
-    #[error(transparent)]
-    AmbiguousContainer(#[from] AmbiguousPrefix),
-    /// A node is unreachable, or has responded with an error.
-    #[error("{message}")]
-    Node { status: StatusCode, message: String },
     #[error("could not pass the request to the node: {0}")]
     NodeRequest(http::Error),
     #[error("the response of the node is incomplete or invalid")]
     NodeResponse,
     #[error("the connection to the node broke; the request may have taken effect")]
     NodeLost,
-    #[error(transparent)]
-    VolumeData(#[from] swarm_volumes::VolumeError),
     #[error("no such volume: {0}")]
     NoSuchVolume(String),
     #[error("the parameter {0:?} is missing or invalid")]
@@ -328,9 +232,6 @@ pub enum ApiError {
     SocketMount(String),
     #[error("context deadline exceeded")]
     Deadline,
-    /// The batch exceeds the size limit. Nothing was stored.
-    #[error(transparent)]
-    TooLarge(Box<BatchTooLarge>),
     /// The leader's disk is full. Nothing was stored.
     #[error("{0}")]
     DiskFull(String),
@@ -342,130 +243,124 @@ pub enum ApiError {
 }
 
 /// An error is sent either with a gRPC prefix and the matching status, or unchanged.
-enum WireFormat {
+#[derive(Debug, Clone, Copy)]
+pub enum WireFormat {
     Rpc(GrpcCode),
     Plain(StatusCode),
 }
 
+const BAD_REQUEST: WireFormat = Plain(StatusCode::BAD_REQUEST);
+const NOT_FOUND: WireFormat = Plain(StatusCode::NOT_FOUND);
+const CONFLICT: WireFormat = Plain(StatusCode::CONFLICT);
+
+/// Lets `?` convert the errors of the features. The patterns in braces are exceptions to the format of their row.
+macro_rules! convert_errors {
+    ($($($source:ty $({ $($pattern:pat => $exception:expr),+ })?),+ => $format:expr;)*) => {$($(
+        impl From<$source> for ApiError {
+            fn from(error: $source) -> Self {
+                $($(if matches!(error, $pattern) { return Self::new($exception, error); })+)?
+                Self::new($format, error)
+            }
+        }
+    )+)*};
+}
+
+convert_errors! {
+    DecodeError, QueryError, FilterError, LogsError, MalformedSpec, AmbiguousPrefix, PolicyError => BAD_REQUEST;
+    AffinityError, CanaryError, SidecarError, ScheduleError, UnresolvedVolume => BAD_REQUEST;
+    InvalidSpec, InvalidPayload, InvalidReference, MalformedLabel, ConstraintError => Rpc(InvalidArgument);
+    BodyError { BodyError::TooLarge => Plain(StatusCode::PAYLOAD_TOO_LARGE) } => BAD_REQUEST;
+    Box<BatchTooLarge> => Plain(StatusCode::PAYLOAD_TOO_LARGE);
+    Box<FeatureUnavailable> => Rpc(FailedPrecondition);
+    UnsupportedFeature => Plain(StatusCode::NOT_IMPLEMENTED);
+    swarm_pki::IssueError => Rpc(Internal);
+    RebalanceRunning => CONFLICT;
+    RunError { RunError::NoSchedule(_) => BAD_REQUEST } => CONFLICT;
+    UserError { UserError::Exists(_) => CONFLICT } => BAD_REQUEST;
+    VolumeError { VolumeError::Unknown(_) => NOT_FOUND } => BAD_REQUEST;
+    swarm_volumes::VolumeError { swarm_volumes::VolumeError::Refused(_) => CONFLICT } => Plain(StatusCode::SERVICE_UNAVAILABLE);
+    InvalidSwarmSpec { InvalidSwarmSpec::Name => BAD_REQUEST } => Rpc(InvalidArgument);
+    RotationError { RotationError::Protocol(_) => BAD_REQUEST, RotationError::CurrentRoot(_) => Rpc(Internal) } => Rpc(InvalidArgument);
+    RevisionError {
+        RevisionError::NoHistory(_) | RevisionError::Unknown { .. } | RevisionError::UnknownOfService { .. } => NOT_FOUND
+    } => BAD_REQUEST;
+    InvalidNetwork {
+        InvalidNetwork::Predefined(_) | InvalidNetwork::ConfigFromConflict(_) => Plain(StatusCode::FORBIDDEN),
+        InvalidNetwork::WithoutIpv4 => BAD_REQUEST,
+        InvalidNetwork::PredefinedLabel => Rpc(PermissionDenied),
+        InvalidNetwork::IngressDriver => Rpc(Unimplemented),
+        InvalidNetwork::PluginNotFound(_) => NOT_FOUND
+    } => Rpc(InvalidArgument);
+    CreateNetworkError {
+        CreateNetworkError::NameTaken(_) => CONFLICT,
+        CreateNetworkError::IngressPresent(_) => Rpc(AlreadyExists),
+        CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => Rpc(FailedPrecondition)
+    } => Rpc(InvalidArgument);
+}
+
 impl ApiError {
+    fn new(format: WireFormat, message: impl Display) -> Self {
+        Self::Response { format, message: message.to_string() }
+    }
+
+    pub(super) fn with_status(status: StatusCode, message: impl Display) -> Self {
+        Self::new(Plain(status), message)
+    }
+
+    pub(super) fn bad_request(message: impl Display) -> Self {
+        Self::new(BAD_REQUEST, message)
+    }
+
+    pub(super) fn invalid_argument(message: impl Display) -> Self {
+        Self::new(Rpc(InvalidArgument), message)
+    }
+
+    pub(super) fn failed_precondition(message: impl Display) -> Self {
+        Self::new(Rpc(FailedPrecondition), message)
+    }
+
+    pub(super) fn already_exists(message: impl Display) -> Self {
+        Self::new(Rpc(AlreadyExists), message)
+    }
+
     pub(super) fn invalid_stack(message: String) -> Self {
         Self::Stack { status: StatusCode::BAD_REQUEST, message }
     }
 
     fn wire_format(&self) -> WireFormat {
-        use GrpcCode::{
-            AlreadyExists, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument, PermissionDenied, ResourceExhausted,
-            Unimplemented, Unknown,
-        };
         match self {
-            Self::PageNotFound => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::Unauthenticated(_) => WireFormat::Plain(StatusCode::UNAUTHORIZED),
-            Self::Denied(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
-            Self::TooManyFailures(_) | Self::TooMany(_) => WireFormat::Plain(StatusCode::TOO_MANY_REQUESTS),
-            Self::AccessEnded => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
-            Self::Affinity(_) | Self::NoWebSocket | Self::PortOff | Self::UiHostRouted { .. } => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Schedule(_) | Self::Run(swarm_planner::RunError::NoSchedule(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Run(_) => WireFormat::Plain(StatusCode::CONFLICT),
-            Self::User(UserError::Exists(_)) | Self::RebalanceRunning(_) => WireFormat::Plain(StatusCode::CONFLICT),
-            Self::User(_) | Self::VersionTooOld(_) | Self::VersionTooNew(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::PortOfApi(_) | Self::ApiPortPublished { .. } => WireFormat::Rpc(InvalidArgument),
-            Self::InUseElsewhere(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Body(BodyError::TooLarge) | Self::TooLarge(_) => WireFormat::Plain(StatusCode::PAYLOAD_TOO_LARGE),
-            Self::Resolve(ResolveError::NotFound { .. }) => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::Revision(RevisionError::NoHistory(_) | RevisionError::Unknown { .. } | RevisionError::UnknownOfService { .. }) => {
-                WireFormat::Plain(StatusCode::NOT_FOUND)
-            }
-            Self::Revision(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::NoSuch { .. } => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::AmbiguousContainer(_) | Self::NodeRequest(_) | Self::SocketMount(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Node { status, .. } | Self::Stack { status, .. } => WireFormat::Plain(*status),
-            Self::Volume(swarm_planner::VolumeError::Unknown(_)) => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::Volume(_) | Self::UnresolvedVolume(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::VolumeData(swarm_volumes::VolumeError::Refused(_)) => WireFormat::Plain(StatusCode::CONFLICT),
-            Self::VolumeData(swarm_volumes::VolumeError::Interrupted(_)) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
-            Self::NoSuchVolume(_) => WireFormat::Plain(StatusCode::NOT_FOUND),
-            Self::VolumeParameter(_) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::NodeResponse | Self::NodeLost => WireFormat::Plain(StatusCode::BAD_GATEWAY),
-            Self::Unsupported(_) => WireFormat::Plain(StatusCode::NOT_IMPLEMENTED),
-            Self::NotReady | Self::AuditRecord(_) => WireFormat::Plain(StatusCode::SERVICE_UNAVAILABLE),
-            Self::Body(_)
-            | Self::Decode(_)
-            | Self::Query(_)
-            | Self::SummaryParameter(_)
-            | Self::Filter(_)
+            Self::Response { format, .. } => *format,
+            Self::Stack { status, .. } => Plain(*status),
+            Self::PageNotFound | Self::Resolve(ResolveError::NotFound { .. }) | Self::NoSuch { .. } | Self::NoSuchVolume(_) => NOT_FOUND,
+            Self::Unauthenticated(_) => Plain(StatusCode::UNAUTHORIZED),
+            Self::Denied(_) => Plain(StatusCode::FORBIDDEN),
+            Self::TooManyFailures(_) | Self::TooMany(_) => Plain(StatusCode::TOO_MANY_REQUESTS),
+            Self::AccessEnded | Self::NotReady | Self::AuditRecord(_) => Plain(StatusCode::SERVICE_UNAVAILABLE),
+            Self::NodeResponse | Self::NodeLost => Plain(StatusCode::BAD_GATEWAY),
+            Self::NoWebSocket | Self::PortOff | Self::NodeRequest(_) | Self::VolumeParameter(_) | Self::TooManyItems { .. } => BAD_REQUEST,
+            Self::Resolve(ResolveError::Ambiguous { .. }) | Self::Autoscale(_) | Self::EncryptionUnavailable { .. } => BAD_REQUEST,
+            Self::UiHostRouted { .. }
+            | Self::VersionTooOld { .. }
+            | Self::VersionTooNew { .. }
             | Self::EventTimes { .. }
-            | Self::Logs(_)
-            | Self::Resolve(ResolveError::Ambiguous { .. })
-            | Self::AmbiguousNetwork { .. }
-            | Self::Malformed(_)
-            | Self::Sidecar(_)
-            | Self::AccountWithoutStack
-            | Self::Autoscale(_)
-            | Self::HostAccessOff(_)
             | Self::HostAccessInUse { .. }
-            | Self::EncryptionUnavailable { .. }
-            | Self::Canary(_)
-            | Self::Policy(_)
-            | Self::TooManyItems { .. }
-            | Self::InvalidNodeField { .. }
-            | Self::PayloadVersion(_)
-            | Self::NoPreviousAuth
-            | Self::RegistryAuthFrom
-            | Self::RollbackOption(_)
-            | Self::Swarm(InvalidSwarmSpec::Name)
-            | Self::Rotation(RotationError::Protocol(_)) => WireFormat::Plain(StatusCode::BAD_REQUEST),
-            Self::Reference(_)
-            | Self::PayloadsMissing { .. }
-            | Self::Payload(_)
-            | Self::PayloadInUse { .. }
-            | Self::OnlyLabels
-            | Self::TemplatingChange(_)
-            | Self::CertificateSecret(_) => WireFormat::Rpc(InvalidArgument),
-            Self::Invalid(_) | Self::Label(_) | Self::Constraint(_) | Self::Template(_) | Self::PortInUse(_) => {
-                WireFormat::Rpc(InvalidArgument)
-            }
-            Self::Swarm(
-                InvalidSwarmSpec::CertExpiry
-                | InvalidSwarmSpec::Heartbeat
-                | InvalidSwarmSpec::JoinTimeout
-                | InvalidSwarmSpec::Proxy(_)
-                | InvalidSwarmSpec::Api(_)
-                | InvalidSwarmSpec::PortHandover,
-            ) => WireFormat::Rpc(InvalidArgument),
-            Self::ServiceExists(_) | Self::PayloadExists { .. } => WireFormat::Rpc(AlreadyExists),
-            Self::Network(error) => match error {
-                InvalidNetwork::Predefined(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
-                InvalidNetwork::WithoutIpv4 => WireFormat::Plain(StatusCode::BAD_REQUEST),
-                InvalidNetwork::PredefinedLabel => WireFormat::Rpc(PermissionDenied),
-                InvalidNetwork::IngressDriver => WireFormat::Rpc(Unimplemented),
-                InvalidNetwork::ConfigFromConflict(_) => WireFormat::Plain(StatusCode::FORBIDDEN),
-                InvalidNetwork::PluginNotFound(_) => WireFormat::Plain(StatusCode::NOT_FOUND),
-                _ => WireFormat::Rpc(InvalidArgument),
-            },
-            Self::CreateNetwork(error) => match error {
-                CreateNetworkError::NameTaken(_) => WireFormat::Plain(StatusCode::CONFLICT),
-                CreateNetworkError::IngressPresent(_) => WireFormat::Rpc(AlreadyExists),
-                CreateNetworkError::Overlap | CreateNetworkError::VniTaken { .. } => WireFormat::Rpc(InvalidArgument),
-                CreateNetworkError::NoSubnet(_) | CreateNetworkError::NoVni => WireFormat::Rpc(FailedPrecondition),
-            },
-            Self::ExplicitIngress(_) | Self::Routes(_) | Self::ProxyPort { .. } => WireFormat::Rpc(InvalidArgument),
-            Self::NetworkInUse(_) | Self::NoIngress | Self::Unavailable(_) => WireFormat::Rpc(FailedPrecondition),
-            Self::Rename | Self::ModeChange => WireFormat::Rpc(Unimplemented),
-            Self::NoPreviousSpec(_)
-            | Self::RemoveManager(_)
-            | Self::RemoveReady(_)
-            | Self::DemoteLast
-            | Self::DemoteQuorum
-            | Self::Superseded(_)
-            | Self::PromoteClock(..) => WireFormat::Rpc(FailedPrecondition),
+            | Self::SocketMount { .. } => BAD_REQUEST,
+            Self::PayloadsMissing { .. } | Self::PayloadInUse { .. } | Self::CertificateSecret(_) => Rpc(InvalidArgument),
+            Self::PortInUse(_)
+            | Self::Routes(_)
+            | Self::ApiPortPublished { .. }
+            | Self::ExplicitIngress { .. }
+            | Self::ProxyPort { .. }
+            | Self::TemplatingChange { .. } => Rpc(InvalidArgument),
+            Self::NetworkInUse(_) | Self::NoPreviousSpec(_) | Self::Superseded(_) | Self::RemoveManager { .. } => Rpc(FailedPrecondition),
+            Self::ServiceExists(_) => Rpc(AlreadyExists),
+            Self::Rename | Self::ModeChange => Rpc(Unimplemented),
             // The shared "no leader" message already has the prefix.
-            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => WireFormat::Plain(StatusCode::INTERNAL_SERVER_ERROR),
-            Self::OutOfSequence | Self::LeaderLost(_) => WireFormat::Rpc(Unknown),
-            Self::Deadline => WireFormat::Rpc(DeadlineExceeded),
-            Self::DiskFull(_) => WireFormat::Rpc(ResourceExhausted),
-            Self::Rotation(RotationError::CurrentRoot(_)) => WireFormat::Rpc(Internal),
-            Self::Rotation(_) => WireFormat::Rpc(InvalidArgument),
-            Self::RootCa | Self::Issue(_) | Self::Closed(_) | Self::Encode(_) => WireFormat::Rpc(Internal),
+            Self::NoLeader | Self::Clock(_) | Self::Unconfirmed | Self::NotLeading => Plain(StatusCode::INTERNAL_SERVER_ERROR),
+            Self::OutOfSequence | Self::LeaderLost(_) => Rpc(Unknown),
+            Self::Deadline => Rpc(DeadlineExceeded),
+            Self::DiskFull(_) => Rpc(ResourceExhausted),
+            Self::RootCa | Self::Closed(_) | Self::Encode(_) => Rpc(Internal),
         }
     }
 
@@ -492,7 +387,7 @@ impl From<SummaryError> for ApiError {
         match error {
             SummaryError::Resolve(error) => error.into(),
             SummaryError::Denied(denial) => denial.into(),
-            SummaryError::InvalidParameter { .. } | SummaryError::MissingParameter(_) => Self::SummaryParameter(error),
+            SummaryError::InvalidParameter { .. } | SummaryError::MissingParameter(_) => Self::bad_request(error),
         }
     }
 }
@@ -500,7 +395,7 @@ impl From<SummaryError> for ApiError {
 impl From<OpenError> for ApiError {
     fn from(error: OpenError) -> Self {
         let CallError { status, message, .. } = error.into();
-        if status == StatusCode::FORBIDDEN { Denial(message).into() } else { Self::Node { status, message } }
+        if status == StatusCode::FORBIDDEN { Denial(message).into() } else { Self::with_status(status, message) }
     }
 }
 

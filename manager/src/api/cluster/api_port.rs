@@ -6,7 +6,9 @@ use swarm_types::{PortConfig, PortProtocol, ServiceSpec, SwarmSpec, validate::ch
 
 pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
     match (state.api_port(), &spec.endpoint_spec) {
-        (Some(api), Some(endpoint)) if publishes(&endpoint.ports, api.port) => Err(ApiError::PortOfApi(api.port)),
+        (Some(api), Some(endpoint)) if publishes(&endpoint.ports, api.port) => {
+            Err(ApiError::invalid_argument(format!("port '{}' is already in use by the API of the managers", api.port)))
+        }
         _ => Ok(()),
     }
 }

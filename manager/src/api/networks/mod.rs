@@ -153,7 +153,9 @@ fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, F
 /// Resolves a network, with the ambiguity message of Docker's network endpoints.
 pub(super) fn resolve_network<'a>(view: &'a View, input: &str) -> ApiResult<&'a Arc<Network>> {
     resolve::network(view, input).map_err(|error| match error {
-        ResolveError::Ambiguous { input, found, .. } => ApiError::AmbiguousNetwork { input, found },
+        ResolveError::Ambiguous { input, found, .. } => {
+            ApiError::bad_request(format!("{found} matches found based on ID prefix: network {input} is ambiguous"))
+        }
         error @ ResolveError::NotFound { .. } => error.into(),
     })
 }

@@ -38,7 +38,7 @@ impl StatelessSteps for UpdateNode {
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let NodeUpdate { name, labels, role, availability } = request.json()?;
         let version = request.query.version("node")?;
-        let invalid = |error: InvalidWord| ApiError::InvalidNodeField { kind: error.kind, word: error.word };
+        let invalid = |error: InvalidWord| ApiError::bad_request(format!("invalid {}: {:?}", error.kind, error.word));
         let spec = NodeSpec { name, labels, role: role.parse().map_err(invalid)?, availability: availability.parse().map_err(invalid)? };
         Ok(Self { spec, version })
     }
@@ -82,19 +82,23 @@ fn check_role_change(state: &State, peers: &[Peer], node: &Node, desired: Role) 
     if (node.api.spec.role, desired) == (Role::Worker, Role::Manager)
         && let Some(fault) = swarm_pki::ClockFault::find_in(&node.api.status.message)
     {
-        return Err(ApiError::PromoteClock(node.id(), fault.to_owned()));
+        return Err(ApiError::failed_precondition(format!("node {} cannot be promoted, it reports: {fault}", node.id())));
     }
     if node.api.spec.role == Role::Worker || desired == Role::Manager {
         return Ok(());
     }
     let stays = |other: &Node| other.id() != node.id() && other.api.spec.role == Role::Manager;
     if !state.nodes().any(|other| stays(other)) {
-        return Err(ApiError::DemoteLast);
+        return Err(ApiError::failed_precondition("attempting to demote the last manager of the swarm"));
     }
     if !peers.iter().any(|peer| peer.voter && peer.node_id == node.id()) {
         return Ok(());
     }
     let remaining = || peers.iter().filter(|peer| peer.voter && state.node(peer.node_id).is_some_and(|other| stays(other)));
     let reachable = remaining().filter(|peer| peer.leader || peer.reachable != Some(false)).count();
-    if reachable < remaining().count() / 2 + 1 { Err(ApiError::DemoteQuorum) } else { Ok(()) }
+    if reachable < remaining().count() / 2 + 1 {
+        Err(ApiError::failed_precondition("can't remove member from the raft: this would result in a loss of quorum"))
+    } else {
+        Ok(())
+    }
 }

@@ -107,7 +107,7 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest) -> ApiResult
             return Err(ApiError::RemoveManager(node.id()));
         }
         if !force && node.api.status.state == NodeState::Ready {
-            return Err(ApiError::RemoveReady(node.id()));
+            return Err(ApiError::failed_precondition(format!("node {} is not down and can't be removed", node.id())));
         }
         // The removal orphans the node's tasks, which only the planner may do.
         let changes = remove_node(state, node.id(), crate::now());

@@ -61,7 +61,7 @@ impl<K: PayloadKind> StatefulSteps for Arc<PayloadObject<K>> {
             admission.admit_payload(K::GRANT, &self.spec, &check_certificate::<K>(&self.spec.labels, &self.spec.data)?)?;
         }
         match K::named(&view.state, &self.spec.name) {
-            Some(_) => Err(ApiError::PayloadExists { kind: K::NOUN, name: self.spec.name.clone() }),
+            Some(_) => Err(ApiError::already_exists(format!("{} {} already exists", K::NOUN, self.spec.name))),
             None => Ok(()),
         }
     }
@@ -85,7 +85,7 @@ impl<K: PayloadKind> StatelessSteps for UpdatePayload<K> {
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec = request.json()?;
-        let version = request.query.version(K::NOUN).map_err(|_| ApiError::PayloadVersion(K::NOUN))?;
+        let version = request.query.version(K::NOUN).map_err(|_| ApiError::bad_request(format!("invalid {} version", K::NOUN)))?;
         Ok(Self { spec, version, follows_now: request.query.strict_flag("follow")?, kind: PhantomData })
     }
 
@@ -126,7 +126,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
 
     fn check(&self, _: &Context, _: &State, object: &Self::Resolved) -> ApiResult<Vec<Guard>> {
         if self.spec.name != object.spec.name {
-            return Err(ApiError::OnlyLabels);
+            return Err(ApiError::invalid_argument("only updates to Labels are allowed"));
         }
         let new_data = self.new_data(&object.spec);
         if new_data.is_some() {

@@ -117,7 +117,7 @@ impl StatelessSteps for UpdateService {
         let spec = match request.query.get("rollback") {
             "" | "none" => Some(spec),
             "previous" => None,
-            other => return Err(ApiError::RollbackOption(other.to_owned())),
+            other => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
         };
         Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false, step: None })
     }
@@ -136,7 +136,7 @@ impl StatelessSteps for UpdateService {
         match request.query.get("registryAuthFrom") {
             "" | "spec" => Ok(self),
             "previous-spec" => Ok(Self { uses_previous_auth: self.auth.is_none(), ..self }),
-            _ => Err(ApiError::RegistryAuthFrom),
+            _ => Err(ApiError::bad_request("unsupported registryAuthFrom value")),
         }
     }
 }
@@ -243,7 +243,9 @@ impl UpdateService {
     /// Checks that the request fits this service and version. These errors take precedence over unknown network names.
     fn check_applies_to(&self, service: &Service) -> ApiResult<()> {
         match &self.spec {
-            _ if self.uses_previous_auth && service.previous.is_none() => Err(ApiError::NoPreviousAuth),
+            _ if self.uses_previous_auth && service.previous.is_none() => {
+                Err(ApiError::bad_request("service does not have a previous spec"))
+            }
             Some(spec) if primary_name(&spec.labels) != primary_name(&service.current.spec.labels) => {
                 Err(SidecarError::PrimaryChange.into())
             }
@@ -370,7 +372,9 @@ fn resolve_networks(view: &View, mut spec: ServiceSpec) -> ApiResult<ServiceSpec
 pub(in crate::api) fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult<()> {
     let (extensions, malformed) = Extensions::parse(&spec.labels);
     if extensions.service_account.is_some_and(|account| !account.cluster) && stack_of(&spec.labels).is_none() {
-        return Err(ApiError::AccountWithoutStack);
+        return Err(ApiError::bad_request(
+            "the label swarm.api needs a stack: add the label com.docker.stack.namespace, or write ROLE:cluster",
+        ));
     }
     swarm_planner::check_schedule_spec(spec, existing, crate::now())?;
     swarm_planner::check_sticky_spec(spec)?;
@@ -407,7 +411,9 @@ pub(in crate::api) fn required_networks<'a>(state: &'a State, spec: &ServiceSpec
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
     if swarm_planner::needs_ingress(spec) {
-        needed.push(state.ingress().ok_or(ApiError::NoIngress)?);
+        needed.push(
+            state.ingress().ok_or(ApiError::failed_precondition("service needs ingress network, but no ingress network is present"))?,
+        );
     }
     Ok(needed)
 }

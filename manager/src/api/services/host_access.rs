@@ -20,7 +20,9 @@ pub(in crate::api) fn check_service(state: &State, spec: &ServiceSpec, existing:
     let stored = existing.map(|service| list_requests(&service.current.spec)).unwrap_or_default();
     match list_requests(spec).difference(&stored).next() {
         None => Ok(None),
-        Some(request) if !state.has_host_access() => Err(ApiError::HostAccessOff(request.clone())),
+        Some(request) if !state.has_host_access() => Err(ApiError::bad_request(format!(
+            "{request} needs host access, which is off; an admin turns it on with `swarm update --host-access=on`"
+        ))),
         Some(_) => Ok(state.cluster().map(|cluster| Guard::At(Key::Cluster, cluster.api.version))),
     }
 }

@@ -86,7 +86,7 @@ fn check_template(spec: &ServiceSpec) -> Result<(), ApiError> {
         parse_constraints(&placement.constraints)?;
     }
     swarm_types::placement::check_affinity(spec)?;
-    let expanded = templates::expand_sample(spec).map_err(ApiError::Template)?;
+    let expanded = templates::expand_sample(spec).map_err(ApiError::invalid_argument)?;
     check_references(&expanded)?;
     check_socket_target(spec, &expanded)?;
     Ok(check_container(&expanded)?)

@@ -99,7 +99,7 @@ pub(super) async fn send(stream: Box<dyn ByteStream>, request: Request<Body>) ->
             let mut message = read_json::<ErrorBody>(response).await.map_or_else(|_| status.to_string(), |body| body.message);
             truncate_status_text(&mut message);
             let status = if status == StatusCode::UNAUTHORIZED { StatusCode::FORBIDDEN } else { status };
-            Err(ApiError::Node { status, message: message.replace(char::is_control, " ") })
+            Err(ApiError::with_status(status, message.replace(char::is_control, " ")))
         }
         _ => Err(ApiError::NodeResponse),
     }
