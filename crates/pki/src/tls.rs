@@ -7,11 +7,10 @@ pub(crate) mod live_identity;
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::NoServerSessionStorage;
-use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, ServerConfig, SignatureScheme, WantsVerifier};
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::crypto::provider;
@@ -82,7 +81,7 @@ pub fn client_config_ca(roots: &RootBundle) -> ClientConfig {
 ///
 /// The caller must send no secret over it, and must check the bundle against the join token ([`crate::JoinToken::root_digest`]).
 pub fn client_config_unverified() -> ClientConfig {
-    finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServerVerifier(provider()))).with_no_client_auth())
+    finish(client_builder().dangerous().with_custom_certificate_verifier(Arc::new(AnyServerVerifier)).with_no_client_auth())
 }
 
 fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
@@ -104,7 +103,7 @@ fn finish(mut config: ClientConfig) -> ClientConfig {
 
 /// Accepts any certificate, but still has the server prove that it holds its key.
 #[derive(Debug)]
-struct AnyServerVerifier(Arc<CryptoProvider>);
+struct AnyServerVerifier;
 
 impl ServerCertVerifier for AnyServerVerifier {
     fn verify_server_cert(
@@ -118,25 +117,5 @@ impl ServerCertVerifier for AnyServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+    crate::crypto::verify_handshake_signatures!();
 }
