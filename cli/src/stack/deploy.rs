@@ -24,7 +24,7 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "string", value_parser = parse_scope)]
     rollback: Option<RollbackScope>,
     /// Fail the deployment after this time without progress (default 10m)
-    #[arg(long, value_name = "duration", value_parser = parse::timeout_seconds)]
+    #[arg(long, value_name = "duration", value_parser = parse::seconds)]
     timeout: Option<u64>,
     #[arg(hide = true)]
     pub(super) stacks: Vec<String>,

@@ -19,7 +19,8 @@ mod service_history;
 pub use deployment::*;
 pub use diff::{diff_services, with_network_names};
 pub use history::{
-    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, stack_history, stack_source,
+    RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, repository_of, stack_history,
+    stack_source,
 };
 pub use order::{OrderError, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};

@@ -90,7 +90,7 @@ fn find_cycle(dependencies: &[BTreeSet<usize>], open: &[usize]) -> Option<Vec<us
 
 /// Whether a deployment runs the service to its completion. It only stores a job on a schedule.
 pub(crate) fn is_job(spec: &ServiceSpec) -> bool {
-    (spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()) && !swarm_types::schedule::is_scheduled(spec)
+    spec.mode.is_job() && !swarm_types::schedule::is_scheduled(spec)
 }
 
 pub(crate) fn awaits_completion(dependency: &Dependency) -> bool {

@@ -81,7 +81,7 @@ impl Tally {
             let node = self.nodes.entry(node).or_default();
             let phase = Phase::of(task, state);
             node.running += u64::from(phase == Phase::Running);
-            node.is_changing |= phase != Phase::Running || (is_updating(service) && task.spec != service.current.template);
+            node.is_changing |= phase != Phase::Running || (service.is_updating() && task.spec != service.current.template);
             if is_on_node(task) && phase != Phase::Lost {
                 node.reserved = node.reserved + reserved.1;
             }
@@ -139,15 +139,11 @@ impl ServiceTally {
             _ if has_error && self.steady + self.completed == 0 => Health::Down,
             _ if has_error => Health::Degraded,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => Health::Degraded,
-            _ if is_updating(service) => Health::Updating,
+            _ if service.is_updating() => Health::Updating,
             _ if self.running + self.completed >= self.desired || (service.job.is_some() && self.running > 0) => Health::Healthy,
             _ => Health::Starting,
         }
     }
-}
-
-pub fn is_updating(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 pub(crate) fn is_suspended(service: &Service) -> bool {
@@ -171,7 +167,7 @@ fn is_of_current_run(service: &Service, task: &Task) -> bool {
 fn count_desired(state: &State, service: &Service, holders: &[&Arc<Task>]) -> u64 {
     let owner = state.primary_of(&service.current.spec).map_or(service, |primary| primary);
     let spec = &owner.current.spec;
-    if spec.mode.global.is_some() || spec.mode.global_job.is_some() {
+    if spec.mode.is_global() {
         return holders.iter().map(|task| (task.node_id, ())).collect::<IdMap<_, _>>().len() as u64;
     }
     match (&owner.schedule, &spec.mode.replicated_job) {

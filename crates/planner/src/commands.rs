@@ -172,10 +172,8 @@ fn advance_job(service: &mut Service, old: Option<&ServiceSpec>, now: Timestamp)
 
 /// Returns the next iteration if the service is a job. Iterations count from zero, as in Docker.
 fn next_iteration(service: &Service, now: Timestamp) -> Option<JobStatus> {
-    let mode = &service.current.spec.mode;
-    let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
     let index = service.job.map_or(0, |job| job.job_iteration.index + 1);
-    is_job.then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
+    service.current.spec.mode.is_job().then_some(JobStatus { job_iteration: Version { index }, last_execution: now })
 }
 
 /// Deletes the service. The planner then removes its tasks and templates. Propose as `Actor::Operator`.

@@ -81,7 +81,7 @@ pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_conta
 pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
 pub use specs::constraint::{Constraint, ConstraintError, is_spread_descriptor, parse_constraints};
-pub use specs::defaults::{insert_defaults, normalized};
+pub use specs::defaults::insert_defaults;
 pub use specs::spec_diff::is_up_to_date;
 pub use specs::template::PREFERENCES_MAX;
 pub use status_text::{TaskError, has_failed_update};

@@ -91,7 +91,7 @@ impl Planner {
         for node in state.nodes() {
             planner.loads.set_node(node.api.id, Some(Arc::clone(node)));
         }
-        for service in state.services().filter(|s| is_global(s)) {
+        for service in state.services().filter(|s| s.current.spec.mode.is_global()) {
             planner.globals.insert(service.id);
         }
         for task in state.tasks() {
@@ -300,7 +300,7 @@ impl Planner {
     }
 
     fn observe_service(&mut self, id: ServiceId, old: Option<&Arc<Service>>, new: Option<&Arc<Service>>) {
-        set_membership(&mut self.globals, id, new.is_some_and(|s| is_global(s)));
+        set_membership(&mut self.globals, id, new.is_some_and(|s| s.current.spec.mode.is_global()));
         if [old, new].into_iter().flatten().any(|service| has_local_data(&service.current.spec.task_template)) {
             // The service may bind another one that shares a volume.
             self.loads.set_changed();
@@ -422,11 +422,6 @@ impl Planner {
         let unused = self.dirty_set.specs.iter().take(count_max);
         changes.extend(unused.map(|id| Change::Delete { replaces: Version::default(), key: Key::Spec(*id) }));
     }
-}
-
-fn is_global(service: &Service) -> bool {
-    let mode = &service.current.spec.mode;
-    mode.global.is_some() || mode.global_job.is_some()
 }
 
 fn specs_of(service: &Service) -> impl Iterator<Item = SpecId> {

@@ -25,9 +25,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
     if is_same_revision(&old.current, &service.current) {
         return;
     }
-    let is_rollback = service.update.as_ref().is_some_and(|update| {
-        matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
-    });
+    let is_rollback = service.is_rolled_back();
     let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
     let description = match restored {
         Some(former) => format!("rollback to {}", former.api.number),

@@ -27,7 +27,7 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
         return ServiceStatus { running_tasks, desired_tasks: live().map(|(_, count)| count).sum(), ..status };
     }
     let mode = &service.current.spec.mode;
-    status.desired_tasks = match (&mode.replicated_job, mode.global.is_some() || mode.global_job.is_some()) {
+    status.desired_tasks = match (&mode.replicated_job, mode.is_global()) {
         _ if is_sidecar(&service.current.spec.labels) => {
             state.primary_of(&service.current.spec).map_or(0, |primary| service_status(state, primary).desired_tasks)
         }

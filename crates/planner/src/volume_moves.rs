@@ -5,7 +5,7 @@ use crate::{
     scheduler::volumes::TargetCheck,
     volumes::{
         commands::{VolumeError, idle_volume, select_copy, transfer_slots},
-        mounts::{group_users, hostname, slot_volumes},
+        mounts::{group_users, slot_volumes},
         records::VolumeRecords,
     },
 };
@@ -44,7 +44,7 @@ pub fn start_move(
     let mut check = |node: &Node| check_target(state, &volumes, node).and_then(|()| placement.check(&successors, node));
     let target = match target {
         Some(target) if target.id() == source => {
-            return Err(VolumeError::Occupied { volume: name.to_owned(), node: hostname(state, source) });
+            return Err(VolumeError::Occupied { volume: name.to_owned(), node: state.hostname(source) });
         }
         Some(target) => check(target).map(|()| target)?,
         None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
@@ -128,7 +128,7 @@ pub fn cancel_move<'a>(state: &'a State, name: &str, now: Timestamp) -> Result<(
 pub fn end_copy_pass(state: &State, volume_move: &VolumeMove, result: Result<(), String>, now: Timestamp) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     let mut next = VolumeMove { phase_since: now, ..volume_move.clone() };
-    let target = result.and_then(|()| state.node(next.target).ok_or_else(|| format!("node {} was removed", hostname(state, next.target))));
+    let target = result.and_then(|()| state.node(next.target).ok_or_else(|| format!("node {} was removed", state.hostname(next.target))));
     next.phase = match (target, volume_move.phase) {
         (Ok(_), MovePhase::Copying) => MovePhase::Preparing,
         (Ok(target), MovePhase::Finishing) => {

@@ -9,7 +9,7 @@ use std::{
 };
 use swarm_types::{
     ClusterId, Endpoint, GenericResource, JobStatus, NetworkId, NetworkSpec, Node as ApiNode, NodeId, PortConfig, Release, RemoteManager,
-    Role, ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
+    Role, ServiceId, ServiceSpec, SpecId, Subnet, Swarm, TaskId, TaskState, TaskStatus, Timestamp, UpdateState, UpdateStatus, Version,
 };
 use thin_vec::ThinVec;
 
@@ -265,6 +265,26 @@ impl Service {
     #[must_use]
     pub fn stable(&self) -> Option<&StoredSpec> {
         self.canary.and(self.previous.as_ref())
+    }
+
+    /// Includes a running rollback, and a canary that waits.
+    #[must_use]
+    pub fn is_updating(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
+    }
+
+    /// Whether its update or its rollback is paused.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused))
+    }
+
+    /// The rollback need not be complete.
+    #[must_use]
+    pub fn is_rolled_back(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| {
+            matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+        })
     }
 
     /// Returns the specs from which the planner creates tasks.

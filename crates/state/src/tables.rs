@@ -111,6 +111,12 @@ impl State {
         self.nodes.get(&id)
     }
 
+    /// Returns the id for a node that was removed.
+    #[must_use]
+    pub fn hostname(&self, id: NodeId) -> String {
+        self.node(id).map_or_else(|| id.to_string(), |node| node.api.description.hostname.clone())
+    }
+
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<Node>> {
         self.nodes.values()
     }

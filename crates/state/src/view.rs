@@ -182,6 +182,5 @@ impl State {
 
 /// A sidecar joins only a service of its own stack, so both have the same owners, restrictions and quota.
 fn can_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> bool {
-    let is_job = primary.mode.replicated_job.is_some() || primary.mode.global_job.is_some();
-    !is_job && !is_sidecar(&primary.labels) && stack_of(&primary.labels) == stack_of(&sidecar.labels)
+    !primary.mode.is_job() && !is_sidecar(&primary.labels) && stack_of(&primary.labels) == stack_of(&sidecar.labels)
 }

@@ -2,7 +2,7 @@
 
 use crate::{Inputs, NaturalOrder, Page, nodes::Capacities, services::ServiceRow};
 use serde::Serialize;
-use swarm_health::{Health, is_updating};
+use swarm_health::Health;
 use swarm_types::NodeState;
 
 const UPDATES_MAX: usize = 10;
@@ -59,7 +59,7 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
     let services = view.services();
     let healthy = tally.services.values().filter(|service| service.health > Health::Degraded).count();
     let desired = services.iter().map(|service| tally.services[&service.id].expected(service)).fold(0, u64::saturating_add);
-    let mut updates: Vec<_> = services.iter().filter(|service| is_updating(service)).collect();
+    let mut updates: Vec<_> = services.iter().filter(|service| service.is_updating()).collect();
     updates.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
     Overview {
         nodes: NodeCounts { total: view.state.node_count(), ready: ready.len() },

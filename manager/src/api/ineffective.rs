@@ -27,10 +27,8 @@ const SERVICE: &[Rule<ServiceSpec>] = &[
         spread_descriptors(s).any(|descriptor| !is_spread_descriptor(descriptor))
     }),
     ("placement preferences after the first 16 have no effect", |s| spread_descriptors(s).count() > PREFERENCES_MAX),
-    ("placement preferences have no effect on a global service or job", |s| is_global(s) && spread_descriptors(s).next().is_some()),
-    ("the rollback settings have no effect on a job", |s| {
-        (s.mode.replicated_job.is_some() || s.mode.global_job.is_some()) && s.rollback_config.is_some()
-    }),
+    ("placement preferences have no effect on a global service or job", |s| s.mode.is_global() && spread_descriptors(s).next().is_some()),
+    ("the rollback settings have no effect on a job", |s| s.mode.is_job() && s.rollback_config.is_some()),
     ("an alias has no effect on the networks host, bridge and none", |s| {
         s.task_template.networks.iter().any(|n| ENGINE_NETWORKS.contains(&n.target.as_str()) && !n.aliases.is_empty())
     }),
@@ -125,10 +123,6 @@ pub(crate) fn swarm_warnings(state: &State) -> Vec<String> {
 
 fn matching<Spec>(rules: &[Rule<Spec>], spec: &Spec) -> impl Iterator<Item = String> {
     rules.iter().filter(|(_, applies)| applies(spec)).map(|(text, _)| (*text).to_owned())
-}
-
-fn is_global(spec: &ServiceSpec) -> bool {
-    spec.mode.global.is_some() || spec.mode.global_job.is_some()
 }
 
 fn spread_descriptors(spec: &ServiceSpec) -> impl Iterator<Item = &str> {

@@ -135,7 +135,7 @@ impl NodeStreams {
     ) -> Result<Body, OpenError> {
         let state = self.store.state();
         let is_down = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
-        let hostname = hostname(&state, node);
+        let hostname = state.hostname(node);
         let id = StreamId::from_random(rand::random());
         let (from_node_tx, from_node_rx) = oneshot::channel();
         let stream = PendingStream { to_node, from_node_tx };
@@ -187,9 +187,9 @@ impl NodeStreams {
     fn add_event(&self, manager: NodeId, record: AccessRecord) {
         let AccessRecord { node, container_id, container_name, mut attributes } = record;
         let state = self.store.state();
-        attributes.extend([("node".into(), hostname(&state, node)), ("manager".into(), hostname(&state, manager))]);
+        attributes.extend([("node".into(), state.hostname(node)), ("manager".into(), state.hostname(manager))]);
         let (kind, id, name) = match container_id.is_empty() {
-            true => ("node", node.to_string(), hostname(&state, node)),
+            true => ("node", node.to_string(), state.hostname(node)),
             false => ("container", container_id, container_name),
         };
         let mut actor = Actor { id, name, changed: attributes.into_iter().collect() };
@@ -231,10 +231,6 @@ fn check_access(state: &State, node: NodeId) -> Result<(), OpenError> {
 fn check_cluster_setting(state: &State) -> Result<(), OpenError> {
     let is_off = state.cluster().is_some_and(|cluster| cluster.api.spec.remote_access == Some(false));
     if is_off { Err(OpenError::ClusterForbids) } else { Ok(()) }
-}
-
-fn hostname(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |node| node.api.description.hostname.clone())
 }
 
 #[cfg(test)]

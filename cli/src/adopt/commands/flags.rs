@@ -28,7 +28,7 @@ pub(super) struct MoveFlags {
     #[arg(short = 'y', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     yes: Option<bool>,
     /// Move a group of services back if it is not healthy after this time (default 5m)
-    #[arg(long, value_name = "duration", value_parser = parse::timeout_seconds)]
+    #[arg(long, value_name = "duration", value_parser = parse::seconds)]
     timeout: Option<u64>,
 }
 

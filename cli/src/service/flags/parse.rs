@@ -182,14 +182,6 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit, String> {
     Ok(Ulimit { name: name.to_owned(), soft, hard })
 }
 
-/// Parses a duration above zero, and rounds it up to seconds.
-pub(crate) fn timeout_seconds(text: &str) -> Result<u64, String> {
-    match positive_duration(text)?.unsigned_abs().div_ceil(1_000_000_000) {
-        0 => Err("duration cannot be zero".into()),
-        seconds => Ok(seconds),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

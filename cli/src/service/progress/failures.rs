@@ -24,7 +24,7 @@ impl FailureCounter {
     pub(super) fn observe_tasks(&mut self, service: &Service, tasks: &[Task], failures_max: u64) -> Option<String> {
         let baseline = *self.baseline.get_or_insert(service.version);
         let mode = &service.spec.mode;
-        let slot_of = |task: &Task| (task.slot, task.node_id.filter(|_| mode.global.is_some() || mode.global_job.is_some()));
+        let slot_of = |task: &Task| (task.slot, task.node_id.filter(|_| mode.is_global()));
         let is_failure = |task: &Task| task.version > baseline && has_failed(task);
         let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
         let mut deleted = std::mem::take(&mut self.desired);

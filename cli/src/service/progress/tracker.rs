@@ -112,7 +112,7 @@ impl Tracker {
         out: &mut Vec<ProgressMessage>,
     ) -> PollOutcome {
         let mode = &service.spec.mode;
-        if mode.replicated_job.is_some() || mode.global_job.is_some() {
+        if mode.is_job() {
             return self.job(service, tasks, active, out);
         }
         let converged = if mode.global.is_some() {

@@ -65,8 +65,7 @@ pub(super) fn ports(given: &[Ports]) -> Vec<PortConfig> {
 
 /// Rejects update and rollback settings for jobs, which are rerun instead of updated.
 pub(super) fn reject_update_config_for_jobs(mode: &ServiceMode, given: bool) -> CliResult {
-    let is_job = mode.replicated_job.is_some() || mode.global_job.is_some();
-    if is_job && given { Err("update and rollback configuration is not supported for jobs".into()) } else { Ok(()) }
+    if mode.is_job() && given { Err("update and rollback configuration is not supported for jobs".into()) } else { Ok(()) }
 }
 
 fn mode(flags: &CreateFlags) -> CliResult<ServiceMode> {

@@ -2,14 +2,13 @@
 
 use super::{
     LeaderTime,
-    observation::{Observation, is_paused, may_execute, update_state},
+    observation::{Observation, may_execute},
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_health::is_updating;
 use swarm_planner::{ended_by_itself, has_failed_update};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
-use swarm_types::{TaskState, Timestamp, UpdateState, deploy::ServicePhase};
+use swarm_types::{TaskState, Timestamp, deploy::ServicePhase};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long after the last other service has started.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -30,15 +29,13 @@ impl Judge<'_> {
         if is_replaced && !service.revision.created_by.is_empty() && !is_open(step.phase) {
             return Vec::new();
         }
-        if is_replaced && is_rolled_back(service) {
+        if is_replaced && service.is_rolled_back() {
             self.record_failed_update(step, service, ServicePhase::RolledBack);
-        } else if is_paused(service) && step.owns_update {
+        } else if service.is_paused() && step.owns_update {
             self.record_failed_update(step, service, ServicePhase::Failed);
         } else if self.have_tasks_failed(step, observed) {
             step.phase = ServicePhase::Failed;
-            step.message = Some(observed.describe_trouble(self.state))
-                .filter(|text| !text.is_empty())
-                .unwrap_or_else(|| "its tasks keep failing".to_owned());
+            step.message = observed.describe_trouble(self.state).unwrap_or_else(|| "its tasks keep failing".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             return stop_job_retries(observed);
         } else if is_open(step.phase) {
@@ -50,15 +47,15 @@ impl Judge<'_> {
     fn advance_phase(&self, step: &mut DeploymentStep, observed: &Observation<'_>) -> Vec<Change> {
         let service = observed.service;
         let is_stable = self.is_stable(step, observed);
-        if is_paused(service) {
+        if service.is_paused() {
             // An update that resumed while its tasks still fail would take another replica at each attempt.
             step.owns_update = observed.unready.is_empty() && is_stable;
             let resumed = step.owns_update.then(|| Service { update: None, ..service.clone() });
             return resumed.map(|service| Change::update(Object::Service(Arc::new(service)))).into_iter().collect();
         }
-        step.owns_update |= is_updating(service) && !observed.is_ready();
+        step.owns_update |= service.is_updating() && !observed.is_ready();
         // The updater may monitor a health check for longer, and its failure must still take the stack back.
-        let awaits_updater = self.deployment.fallback.is_some() && step.owns_update && is_updating(service);
+        let awaits_updater = self.deployment.fallback.is_some() && step.owns_update && service.is_updating();
         step.phase = match () {
             () if service.canary.is_some() => ServicePhase::Canary,
             () if !observed.is_ready() || !is_stable || awaits_updater => ServicePhase::Updating,
@@ -76,7 +73,7 @@ impl Judge<'_> {
 
     /// During an update, its policy decides how many failures are too many.
     fn have_tasks_failed(&self, step: &DeploymentStep, observed: &Observation<'_>) -> bool {
-        if is_updating(observed.service) || observed.is_ready() {
+        if observed.service.is_updating() || observed.is_ready() {
             return false;
         }
         let may_cure = |other: &DeploymentStep, crashed_at: Timestamp| {
@@ -105,7 +102,7 @@ impl Judge<'_> {
         for step in self.deployment.steps.iter().filter(|step| is_open(step.phase)) {
             let Some(observed) = self.view.observations.get(&*step.name) else { continue };
             let service = observed.service;
-            if service.canary.is_some() || observed.is_ready() && is_updating(service) {
+            if service.canary.is_some() || observed.is_ready() && service.is_updating() {
                 return false;
             }
             // A long migration may fail and be restarted. Its restart policy or a crash loop ends the attempts.
@@ -117,10 +114,6 @@ impl Judge<'_> {
         }
         self.view.running_migrations.is_empty() && self.time.now.since(since).as_secs() >= self.deployment.timeout_seconds
     }
-}
-
-pub(super) fn is_rolled_back(service: &Service) -> bool {
-    matches!(update_state(service), Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted))
 }
 
 /// A migration must not succeed unattended after its deployment has failed. A stopped task keeps its slot, so no other task follows.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 use swarm_health::Reason;
 use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp, UpdateState};
+use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp};
 
 /// A slot with this many failures is in a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
@@ -16,15 +16,7 @@ const PERIOD_MIN: Duration = Duration::from_secs(60);
 /// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have failed for good.
 #[must_use]
 pub fn needs_retry(state: &State, service: &Service) -> bool {
-    is_paused(service) || !Observation::of(state, service, Timestamp::default()).exhausted.is_empty()
-}
-
-pub(super) fn update_state(service: &Service) -> Option<UpdateState> {
-    service.update.as_ref().map(|update| update.state)
-}
-
-pub(super) fn is_paused(service: &Service) -> bool {
-    matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
+    service.is_paused() || !Observation::of(state, service, Timestamp::default()).exhausted.is_empty()
 }
 
 /// The tasks of each slot, oldest first. The node identifies the slot of a global service.
@@ -58,7 +50,7 @@ impl<'a> Observation<'a> {
         let primary = state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
         let counted = primary.as_ref().map_or(service, |primary| primary.service);
         let mode = &counted.current.spec.mode;
-        let is_global = mode.global.is_some() || mode.global_job.is_some();
+        let is_global = mode.is_global();
         let mut slots = Slots::new();
         for task in state.tasks_of_service(service.id).filter(|task| task.desired_state < TaskState::Remove && is_up_to_date(state, task)) {
             slots.entry((task.slot, task.node_id.filter(|_| is_global))).or_default().push(task);
@@ -154,11 +146,11 @@ impl<'a> Observation<'a> {
         nanos.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0).map_or(MONITOR, Duration::from_nanos)
     }
 
-    /// Says why the service is not ready. Empty if nothing has gone wrong.
-    pub(super) fn describe_trouble(&self, state: &State) -> String {
+    /// Says why the service is not ready. `None` if nothing has gone wrong.
+    pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
         let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
-        task.map(|task| Reason::of_fault(state, task, task.updated_at).text).unwrap_or_default()
+        task.map(|task| Reason::of_fault(state, task, task.updated_at).text).filter(|text| !text.is_empty())
     }
 }
 

@@ -1,9 +1,6 @@
 //! Describes a deployment for its clients. The counts come from the tasks, so they cost no write.
 
-use super::{
-    observation::{Observation, is_paused},
-    waiting::DeploymentView,
-};
+use super::{observation::Observation, waiting::DeploymentView};
 use crate::history::{count_of, revision_of, visible_stack};
 use swarm_access::View;
 use swarm_health::Reason;
@@ -91,7 +88,7 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 fn describe_update(state: &State, observed: &Observation<'_>) -> String {
     match observed.describe_trouble(state) {
         _ if observed.is_ready() => "verifying that the tasks are stable".to_owned(),
-        trouble if trouble.is_empty() && is_paused(observed.service) => "the paused update resumes when its new tasks run".to_owned(),
-        trouble => trouble,
+        None if observed.service.is_paused() => "the paused update resumes when its new tasks run".to_owned(),
+        trouble => trouble.unwrap_or_default(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     baseline::baseline_of,
-    observation::{Observation, is_paused},
+    observation::Observation,
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
 };
@@ -100,7 +100,7 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
             observed.desired > 0
                 && !state.tasks_of_service(observed.service.id).any(|task| !task.canary && task.status.state == TaskState::Running)
         }
-        None => is_paused(observed.service) || !observed.is_ready() && !observed.is_starting(),
+        None => observed.service.is_paused() || !observed.is_ready() && !observed.is_starting(),
     });
     if has_failed { Outcome::Failed } else { Outcome::Succeeded }
 }

@@ -3,7 +3,7 @@
 use super::{
     LeaderTime,
     baseline::{baseline_of, find_other_author, staged_revision_index},
-    judgement::{Judge, is_rolled_back, stop_job_retries},
+    judgement::{Judge, stop_job_retries},
     observation::Observation,
     verdict::{end_deployment, fail_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
@@ -91,9 +91,7 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
         for step in stack.deployment.steps.iter_mut().filter(|step| is_open(step.phase)) {
             let Some(observed) = view.observations.get(&*step.name) else { continue };
             step.phase = ServicePhase::Failed;
-            step.message = Some(observed.describe_trouble(&state))
-                .filter(|text| !text.is_empty())
-                .unwrap_or_else(|| "its tasks are not ready".to_owned());
+            step.message = observed.describe_trouble(&state).unwrap_or_else(|| "its tasks are not ready".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }
@@ -115,7 +113,7 @@ fn describe_interference(state: &State, deployment: &StackDeployment) -> Option<
             return Some(format!("service {name} was removed during the deployment"));
         }
         // A rollback is the verdict on an update or a canary, whichever client has asked for it.
-        let live = live.filter(|live| is_open(step.phase) && !(has_begun(step) && is_rolled_back(live)))?;
+        let live = live.filter(|live| is_open(step.phase) && !(has_begun(step) && live.is_rolled_back()))?;
         let author = step.baseline.map_or(Some(&*live.revision.created_by), |baseline| find_other_author(state, live, baseline))?;
         (!is_deployed(state, target.service(name)?)).then(|| describe(name, author))
     };

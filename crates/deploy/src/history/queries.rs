@@ -130,7 +130,9 @@ fn without_jobs(revision: &StackRevision) -> StackRevision {
     revision
 }
 
-fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
+/// Returns the registry and the path of the image.
+#[must_use]
+pub fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
     let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
     Some((image.domain, image.path))
 }

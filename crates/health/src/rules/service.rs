@@ -21,10 +21,8 @@ const PLAN_GRACE: Duration = Duration::from_secs(5);
 pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let tally = &inputs.tally.services[&service.id];
     let mode = &service.current.spec.mode;
-    let lacks_node = (mode.global.is_some() || mode.global_job.is_some())
-        && service.schedule.is_none()
-        && tally.desired == 0
-        && inputs.now.since(service.updated_at) > PLAN_GRACE;
+    let lacks_node =
+        mode.is_global() && service.schedule.is_none() && tally.desired == 0 && inputs.now.since(service.updated_at) > PLAN_GRACE;
     if tally.health >= Health::Complete && !lacks_node {
         return None;
     }

@@ -1,6 +1,6 @@
 //! Turns the samples of one service into decisions.
 
-use super::demand::{Demand, UsageSample, is_updating, measure_demand};
+use super::demand::{Demand, UsageSample, measure_demand};
 use crate::service_status::replicas;
 use std::{collections::VecDeque, time::Duration};
 use swarm_state::{Service, State};
@@ -84,7 +84,7 @@ impl Autoscaler {
         let demands = measure_demand(state, service, &policy, sample, now);
         let long_period = LONG_PERIOD.div_duration_f64(sample.interval.max(Duration::from_secs(1))).ceil() as usize;
         self.record_demands(&demands, count, PERIODS * long_period);
-        let peak = self.record_peak(&policy, count, count > self.count || is_updating(service), elapsed);
+        let peak = self.record_peak(&policy, count, count > self.count || service.is_updating(), elapsed);
         self.count = count;
         status.metrics = self.recent_demands().map(|demand| demand.figures).collect();
         if policy.is_paused {
@@ -179,7 +179,7 @@ impl Autoscaler {
                 return Some((Some(Obstacle::NoMetric), message));
             }
             _ if self.recent_demands().any(is_above) => "the load is above the target".to_owned(),
-            _ if is_updating(service) => "only adds replicas during the update".to_owned(),
+            _ if service.is_updating() => "only adds replicas during the update".to_owned(),
             _ if self.recent_demands().any(|demand| demand.figures.usage.is_none()) => return None,
             _ if self.peaks.back()?.replicas < self.count => {
                 let left = (self.peaks[0].until + policy.down_after).saturating_sub(elapsed);

@@ -10,7 +10,7 @@ use std::{
 };
 use swarm_state::{Service, State};
 use swarm_types::{
-    NodeId, ServiceId, TaskId, TaskState, Timestamp, UpdateState,
+    NodeId, ServiceId, TaskId, TaskState, Timestamp,
     autoscale::{AutoscalePolicy, Metric, MetricFigures},
 };
 
@@ -65,11 +65,6 @@ pub(super) fn measure_demand(
         if metric == Metric::Requests { measure_requests(service, figures, sample) } else { slots.measure(service, policy, figures) }
     };
     policy.targets.iter().map(measure).collect()
-}
-
-/// Includes a canary that waits.
-pub(super) fn is_updating(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 fn measure_requests(service: &Service, figures: MetricFigures, sample: &UsageSample) -> Demand {
@@ -129,7 +124,7 @@ impl SlotUsage {
         let unknown = (count - measured - self.unschedulable.len() as f64).max(0.0);
         let high = if is_throttled { low.max(count) } else { low + unknown };
         // The load of a missing slot may be what throttles the others.
-        let is_throttled = is_throttled && measured == count && !is_updating(service);
+        let is_throttled = is_throttled && measured == count && !service.is_updating();
         Demand { low, high, figures: MetricFigures { usage: Some(usage), ..figures }, is_throttled, lacks_report: self.lacks_report }
     }
 }

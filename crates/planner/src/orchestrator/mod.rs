@@ -28,8 +28,7 @@ use update::canary;
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
 pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, dirty: &mut DirtySlots) -> Progress {
     let Some(service) = planning.state.service(id) else { return remove_deleted_service(planning, id, dirty) };
-    let mode = &service.current.spec.mode;
-    let is_global = mode.global.is_some() || mode.global_job.is_some();
+    let is_global = service.current.spec.mode.is_global();
     let mut pass = ServicePass::new(planning, id, is_global);
     record_volumes(&mut pass, dirty);
     affinity::hold_pending_tasks(&mut pass);

@@ -47,7 +47,8 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
             }
             _ => now,
         });
-        match due.min().filter(|_| !is_updating(service) && !is_deploying(state, service)) {
+        // A running update keeps its verdict and its rollback.
+        match due.min().filter(|_| !service.is_updating() && !is_deploying(state, service)) {
             Some(due) if due <= now => plan.batches.push(follow_versions(state, service, now, ids)),
             due => plan.next_pass_at = plan.next_pass_at.into_iter().chain(due).min(),
         }
@@ -55,11 +56,6 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
     let changes: Vec<_> = delete_unused_versions(state).take(CHANGES_PER_PASS_MAX).collect();
     plan.batches.extend((!changes.is_empty()).then_some(Batch { by: Actor::Planner, guards: Vec::new(), changes }));
     plan
-}
-
-/// A running update keeps its verdict and its rollback.
-fn is_updating(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|update| matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 /// Returns the stack and the start of the hold, if the current version is held for the service.

@@ -13,7 +13,7 @@ use crate::predicates::{has_open_relocation, is_live, relocation_state};
 use std::sync::Arc;
 use swarm_state::{Change, Object, RebalanceMove, Relocation, State, Task};
 use swarm_types::{
-    NodeId, TaskId, Timestamp,
+    TaskId, Timestamp,
     placement::{Rebalance, SkippedService, TaskMove, TaskMoveState},
 };
 
@@ -82,13 +82,12 @@ fn describe_move(state: &State, task: &Task) -> Option<TaskMove> {
     let relocation = task.relocation.as_ref()?;
     let RebalanceMove { from, to, .. } = relocation.rebalance?;
     let service = state.service(task.service_id?)?;
-    let hostname = |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.api.description.hostname.clone());
     Some(TaskMove {
         service_id: service.id,
         service: service.current.spec.name.clone(),
         slot: task.slot,
-        from: hostname(from),
-        to: hostname(to),
+        from: state.hostname(from),
+        to: state.hostname(to),
         state: relocation.state,
         error: relocation.error.clone(),
     })

@@ -28,8 +28,7 @@ const RANKED_NODES_MAX: usize = 50_000_000;
 /// Takes time in proportion to the services times the nodes.
 #[must_use]
 pub fn plan_rebalance(state: &State) -> RebalancePlan {
-    let mut templates = Templates::default();
-    state.specs().for_each(|spec| templates.insert(spec));
+    let templates = Templates::of(state);
     let mut search = Search::new(state, &templates);
     let mut plan = RebalancePlan::default();
     let mut services = Vec::new();

@@ -26,10 +26,9 @@ pub enum DrainOutcome {
 /// Returns the outcome for each live task on the node that has no successor yet. Recent failures on the other nodes do not count.
 #[must_use]
 pub fn preview_drain(state: &State, drained: NodeId) -> Vec<(&Task, DrainOutcome)> {
-    let mut templates = Templates::default();
+    let templates = Templates::of(state);
     let mut loads = Loads::default();
     loads.affinities = Affinities::of(state);
-    state.specs().for_each(|spec| templates.insert(spec));
     for mut node in state.nodes().cloned() {
         if node.id() == drained {
             Arc::make_mut(&mut node).api.spec.availability = Availability::Drain;

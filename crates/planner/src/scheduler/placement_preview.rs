@@ -29,9 +29,8 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> Vec<Placement
     if services.is_empty() {
         return Vec::new();
     }
-    let mut preview = PlacementPreview { templates: Templates::default(), loads: Loads::default(), placements_left: PLACEMENTS_MAX };
+    let mut preview = PlacementPreview { templates: Templates::of(state), loads: Loads::default(), placements_left: PLACEMENTS_MAX };
     preview.loads.affinities = Affinities::of(state);
-    state.specs().for_each(|spec| preview.templates.insert(spec));
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
     let changed: BTreeSet<_> = services.iter().collect();
     let mut services: Vec<_> =

@@ -41,9 +41,8 @@ pub fn place_container(state: &State, placement: &ContainerPlacement) -> Result<
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
     let template = template_of(placement);
-    let mut templates = Templates::default();
+    let templates = Templates::of(state);
     let mut loads = Loads::default();
-    state.specs().for_each(|spec| templates.insert(spec));
     for (id, containers) in &placement.candidates {
         loads.set_node(*id, state.node(*id).cloned());
         state.tasks_of_node(*id).for_each(|task| loads.replace(None, Some(task), &templates));

@@ -104,10 +104,9 @@ pub(crate) struct TargetCheck<'a> {
 
 impl<'a> TargetCheck<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
-        let mut templates = Templates::default();
+        let templates = Templates::of(state);
         let mut loads = Loads::default();
         loads.affinities = Affinities::of(state);
-        state.specs().for_each(|spec| templates.insert(spec));
         state.nodes().for_each(|node| loads.set_node(node.id(), Some(node.clone())));
         state.tasks().for_each(|task| loads.replace(None, Some(task), &templates));
         Self { state, templates, loads }

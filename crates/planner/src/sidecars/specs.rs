@@ -38,7 +38,7 @@ pub enum SidecarError {
 
 /// Drops what clients add by themselves: the primary's mode, which the API shows, and the default network of a stack.
 pub fn complete_sidecar(spec: &mut ServiceSpec) {
-    if !is_sidecar(&spec.labels) || is_job(spec) {
+    if !is_sidecar(&spec.labels) || spec.mode.is_job() {
         return;
     }
     spec.mode.global = None;
@@ -55,7 +55,7 @@ pub fn check_sidecar_spec(spec: &ServiceSpec) -> Result<(), SidecarError> {
     };
     let sharing = SidecarSharing::of(&spec.labels);
     match () {
-        () if is_job(spec) => Err(SidecarError::Job(spec.name.clone())),
+        () if spec.mode.is_job() => Err(SidecarError::Job(spec.name.clone())),
         () if primary == spec.name => Err(SidecarError::Chain(primary)),
         () if sharing.pid && spec.labels.contains_key(HostOption::Pid.label()) => Err(SidecarError::OwnNamespace("pid")),
         () if sharing.ipc && spec.labels.contains_key(HostOption::Ipc.label()) => Err(SidecarError::OwnNamespace("ipc")),
@@ -104,13 +104,9 @@ fn check_pair(primary: &ServiceSpec, sidecar: &ServiceSpec) -> Result<(), Sideca
     let name = primary.name.clone();
     let is_shareable = primary.labels.get(HostOption::Ipc.label()).is_some_and(|mode| mode == "shareable");
     match () {
-        () if is_job(primary) => Err(SidecarError::Job(name)),
+        () if primary.mode.is_job() => Err(SidecarError::Job(name)),
         () if is_sidecar(&primary.labels) => Err(SidecarError::Chain(name)),
         () if SidecarSharing::of(&sidecar.labels).ipc && !is_shareable => Err(SidecarError::PrivateIpc(name)),
         () => Ok(()),
     }
-}
-
-fn is_job(spec: &ServiceSpec) -> bool {
-    spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some()
 }

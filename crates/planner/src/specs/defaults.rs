@@ -30,8 +30,7 @@ pub(crate) fn duration(nanos: Option<Nanos>) -> Option<Duration> {
 #[must_use]
 pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { task_template: template_with_defaults(&spec.task_template), ..spec.clone() };
-    let is_job = spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some();
-    if !is_job {
+    if !spec.mode.is_job() {
         for config in [&mut spec.update_config, &mut spec.rollback_config] {
             let config = config.get_or_insert_with(|| UpdateConfig { parallelism: UPDATE_PARALLELISM, ..UpdateConfig::default() });
             config.failure_action.get_or_insert(FailureAction::Pause);
@@ -58,7 +57,7 @@ fn template_with_defaults(template: &TaskSpec) -> TaskSpec {
 
 /// Returns a canonical form. Templates with equal canonical forms produce the same tasks.
 #[must_use]
-pub fn normalized(template: &TaskSpec) -> TaskSpec {
+pub(crate) fn normalized(template: &TaskSpec) -> TaskSpec {
     let mut template = template_with_defaults(template);
     if let Some(container) = &mut template.container_spec {
         // The docker CLI writes empty privileges into every service of a stack. Other clients omit them.

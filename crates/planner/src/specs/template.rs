@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_state::{IdMap, Node, Task};
+use swarm_state::{IdMap, Node, State, Task};
 use swarm_types::{
     GenericResource, IdSource, MountType, Platform, PortProtocol, PublishMode, RestartCondition, ServiceId, ServiceSpec, SharedSpec,
     SpecId, TaskSpec, deploy::PayloadVersions, host_access::HostSettings,
@@ -147,6 +147,12 @@ fn volume_drivers(template: &TaskSpec) -> Vec<String> {
 pub(crate) struct Templates(IdMap<SpecId, Arc<Template>>);
 
 impl Templates {
+    pub(crate) fn of(state: &State) -> Self {
+        let mut templates = Self::default();
+        state.specs().for_each(|spec| templates.insert(spec));
+        templates
+    }
+
     pub(crate) fn get(&self, id: SpecId) -> Option<&Arc<Template>> {
         self.0.get(&id)
     }

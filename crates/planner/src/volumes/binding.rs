@@ -1,7 +1,7 @@
 //! Decides on which nodes the volumes of a task allow it to run.
 
 use super::{
-    mounts::{hostname, is_sticky, owner_of, slot_volumes},
+    mounts::{is_sticky, owner_of, slot_volumes},
     records::{COPIES_MAX, VolumeRecords, lasting_slot},
 };
 use crate::{
@@ -79,7 +79,7 @@ impl VolumeRecords<'_> {
         if let Some(moving) = self.move_of(volume)
             && (moving.target == node || moving.source == node && moving.phase != MovePhase::Copying)
         {
-            return Some(format!("volume {name} is moving to node {}", hostname(self.state, moving.target)));
+            return Some(format!("volume {name} is moving to node {}", self.state.hostname(moving.target)));
         }
         let host = &volume.copies.get(&node).filter(|copy| copy.state == CopyState::Kept)?.hostname;
         let command = if self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down) { "rm" } else { "forget" };

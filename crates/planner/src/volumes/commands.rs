@@ -1,7 +1,7 @@
 //! Corrects the record of a volume at the operator's request. No data changes.
 
 use super::{
-    mounts::{hostname, volume_users},
+    mounts::volume_users,
     records::{VolumeRecords, release_slot},
 };
 use crate::predicates::{is_desired, is_on_node};
@@ -146,13 +146,13 @@ pub(crate) fn select_copy(state: &State, volume: &Volume, node: &str, flag: &'st
 }
 
 fn names_copy(state: &State, text: &str, node: NodeId, copy: &VolumeCopy) -> bool {
-    [node.as_str(), node.short(), &copy.hostname, &hostname(state, node)].contains(&text)
+    [node.as_str(), node.short(), &copy.hostname, &state.hostname(node)].contains(&text)
 }
 
 fn require_unused(state: &State, name: &str, node: NodeId, counts: impl Fn(&Task) -> bool) -> Result<(), VolumeError> {
     let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
     let user = volume_users(state, name, node).find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
     user.and_then(|task| state.spec(task.spec)).map_or(Ok(()), |spec| {
-        Err(VolumeError::InUse { volume: name.to_owned(), service: spec.service_name.clone(), node: hostname(state, node) })
+        Err(VolumeError::InUse { volume: name.to_owned(), service: spec.service_name.clone(), node: state.hostname(node) })
     })
 }

@@ -34,11 +34,7 @@ pub(crate) fn slot_volumes(state: &State, spec: SpecId, slot: u64) -> BTreeSet<S
 /// global, because its tasks never change their nodes.
 pub(crate) fn owner_of(state: &State, service: ServiceId) -> Option<&Arc<Service>> {
     let service = state.service(service)?;
-    Some(state.primary_of(&service.current.spec).unwrap_or(service)).filter(|owner| !is_global(&owner.current.spec))
-}
-
-pub(crate) fn is_global(spec: &ServiceSpec) -> bool {
-    spec.mode.global.is_some() || spec.mode.global_job.is_some()
+    Some(state.primary_of(&service.current.spec).unwrap_or(service)).filter(|owner| !owner.current.spec.mode.is_global())
 }
 
 /// Whether the label of the service, that of a sidecar, or the default of the cluster keeps the slots with their data.
@@ -60,8 +56,4 @@ pub(crate) fn group_users<'a>(state: &'a State, names: &BTreeSet<String>, node: 
         state.tasks_of_node(node).filter(|task| !slot_volumes(state, task.spec, task.slot).is_disjoint(names)).collect();
     users.sort_by_key(|task| task.id);
     users
-}
-
-pub(crate) fn hostname(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |node| node.api.description.hostname.clone())
 }

@@ -1,7 +1,7 @@
 //! Describes the volumes of tasks and services for the dispatcher and the API.
 
 use super::{
-    mounts::{hostname, is_global, is_sticky, own_volumes, owner_of, resolve_name, slot_volumes},
+    mounts::{is_sticky, own_volumes, owner_of, resolve_name, slot_volumes},
     records::{VolumeRecords, lasting_slot},
 };
 use crate::{predicates::is_desired, specs::constraint::parse_constraints};
@@ -26,21 +26,21 @@ pub fn check_sticky_spec(spec: &ServiceSpec) -> Result<(), UnresolvedVolume> {
 
 fn unresolved_volume(spec: &ServiceSpec) -> Option<UnresolvedVolume> {
     let source = local_volume_sources(&spec.task_template).find(|source| resolve_name(source, None, &spec.name, 1).is_none())?;
-    (!is_global(spec)).then(|| UnresolvedVolume(source.to_owned()))
+    (!spec.mode.is_global()).then(|| UnresolvedVolume(source.to_owned()))
 }
 
 /// Warns if a task of the service can start without its data. The label `false` accepts that, and a constraint to one node prevents it.
 #[must_use]
 pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
-    if is_global(owner) || sticky_label(&spec.labels).is_some() {
+    if owner.mode.is_global() || sticky_label(&spec.labels).is_some() {
         return None;
     }
     if is_sticky(state, owner) {
         return unresolved_volume(spec).map(|error| error.to_string());
     }
     let is_bound = |name: String| {
-        let mut sticky = state.services().filter(|other| !is_global(&other.current.spec) && is_sticky(state, &other.current.spec));
+        let mut sticky = state.services().filter(|other| !other.current.spec.mode.is_global() && is_sticky(state, &other.current.spec));
         state.volumes().named(&name).is_some_and(|volume| volume.is_pinned)
             || sticky.any(|other| own_volumes(state, other.current.template, 1).any(|own| own == name))
     };
@@ -127,8 +127,8 @@ pub fn move_status(state: &State, volume_move: &VolumeMove, copied_bytes: u64) -
     VolumeMoveStatus {
         id: volume_move.id,
         volumes: volume_move.volumes.iter().cloned().collect(),
-        source: hostname(state, volume_move.source),
-        target: hostname(state, volume_move.target),
+        source: state.hostname(volume_move.source),
+        target: state.hostname(volume_move.target),
         phase: volume_move.phase,
         error: volume_move.error.clone(),
         copied_bytes,

@@ -24,7 +24,7 @@ const CATCH_UP: Duration = Duration::from_secs(3600);
 
 #[must_use]
 pub fn is_scheduled(spec: &ServiceSpec) -> bool {
-    spec.labels.contains_key(SCHEDULE_LABEL) && (spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some())
+    spec.labels.contains_key(SCHEDULE_LABEL) && spec.mode.is_job()
 }
 
 #[must_use]

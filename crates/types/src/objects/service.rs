@@ -66,6 +66,19 @@ pub struct ServiceMode {
     pub global_job: Option<GlobalJob>,
 }
 
+impl ServiceMode {
+    /// Includes a global job.
+    #[must_use]
+    pub fn is_global(&self) -> bool {
+        self.global.is_some() || self.global_job.is_some()
+    }
+
+    #[must_use]
+    pub fn is_job(&self) -> bool {
+        self.replicated_job.is_some() || self.global_job.is_some()
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReplicatedService {

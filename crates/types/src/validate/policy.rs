@@ -35,7 +35,7 @@ pub fn check_mode(spec: &ServiceSpec) -> Result<(), InvalidSpec> {
             return Err(InvalidSpec::TooManyReplicas);
         }
     }
-    let job = mode.replicated_job.is_some() || mode.global_job.is_some();
+    let job = mode.is_job();
     if job && spec.update_config.is_some() { Err(InvalidSpec::JobWithUpdate) } else { Ok(()) }
 }
 

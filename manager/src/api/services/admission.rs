@@ -14,6 +14,7 @@ use crate::api::{
 };
 use std::sync::Arc;
 use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
+use swarm_deploy::repository_of;
 use swarm_planner::{
     CanaryError, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with, rollback_service, set_registry_auth,
     update_service_with,
@@ -26,7 +27,7 @@ use swarm_types::{
     canary::CanaryPolicy,
     deploy::PayloadVersions,
     sidecar::{is_sidecar, primary_name},
-    validate::{ImageReference, PortHolder, check_ports_free},
+    validate::{PortHolder, check_ports_free},
 };
 use tokio::sync::Mutex;
 
@@ -349,11 +350,6 @@ fn apply_policy<'a>(view: &'a View, spec: &mut ServiceSpec, stored: Option<&Serv
     }
     admission.admit_service(spec)?;
     Ok(Some(admission))
-}
-
-pub(in crate::api) fn repository_of(spec: &ServiceSpec) -> Option<(String, String)> {
-    let image = ImageReference::parse(&spec.task_template.container_spec.as_ref()?.image).ok()?;
-    Some((image.domain, image.path))
 }
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.

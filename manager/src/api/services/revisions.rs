@@ -1,7 +1,7 @@
 //! Handles the history of a service.
 
 use super::{
-    admission::{StackStep, check_version, plan_stack_service, repository_of},
+    admission::{StackStep, check_version, plan_stack_service},
     respond_to_update,
 };
 use crate::api::{
@@ -15,7 +15,7 @@ use crate::api::{
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_deploy::{diff_service_revisions, restored_spec};
+use swarm_deploy::{diff_service_revisions, repository_of, restored_spec};
 use swarm_planner::{service_revisions, set_registry_auth, start_rollback};
 use swarm_state::{Change, Object};
 

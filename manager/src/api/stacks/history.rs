@@ -1,9 +1,9 @@
 //! Serves the progress, the history and the source of a stack. The stack of another user and a missing one get the same response.
 
+use super::policies::not_found;
 use crate::api::{
     ApiError, Context,
     request::ApiRequest,
-    resolve::ResolveError,
     status::{ApiResult, json},
 };
 use http::StatusCode;
@@ -37,8 +37,4 @@ pub(in crate::api) fn parse_number(request: &ApiRequest, name: &str) -> ApiResul
     let text = Some(request.query.get(name)).filter(|text| !text.is_empty());
     text.map(|text| text.parse().map_err(|_| ApiError::invalid_stack(format!("the parameter {name} must be a number, not {text:?}"))))
         .transpose()
-}
-
-fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
-    ResolveError::NotFound { kind, input: request.target.clone() }.into()
 }

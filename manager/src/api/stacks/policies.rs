@@ -75,6 +75,6 @@ fn visible_stack<'a>(view: &View, request: &'a ApiRequest) -> ApiResult<&'a str>
     if view.principal.rights.covers(Some(&request.target)) { Ok(&request.target) } else { Err(not_found("stack", request)) }
 }
 
-fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
+pub(super) fn not_found(kind: &'static str, request: &ApiRequest) -> ApiError {
     ResolveError::NotFound { kind, input: request.target.clone() }.into()
 }

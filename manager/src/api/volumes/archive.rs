@@ -101,8 +101,9 @@ async fn relay_import(request: &ArchiveRequest, body: &mut Body) -> ApiResult {
     send_in_time(&mut stream.writer, Message::Install).await?;
     stream.reader.wait_for_success().await?;
     let others = request.recorded_nodes().into_iter().filter(|other| *other != node);
-    let warnings = others.map(|other| format!("volume {volume} is also on node {}, whose tasks keep that copy", request.hostname(other)));
-    json(StatusCode::OK, &ImportedVolume { node: request.hostname(node).to_string(), warnings: warnings.collect() })
+    let warnings =
+        others.map(|other| format!("volume {volume} is also on node {}, whose tasks keep that copy", request.view.state.hostname(other)));
+    json(StatusCode::OK, &ImportedVolume { node: request.view.state.hostname(node), warnings: warnings.collect() })
 }
 
 #[derive(serde::Serialize, schemars::JsonSchema)]
@@ -161,14 +162,10 @@ impl ArchiveRequest {
         self.view.state.volumes().named(&self.volume).iter().flat_map(|record| record.current_copies()).map(|(node, _)| node).collect()
     }
 
-    fn hostname(&self, node: NodeId) -> String {
-        self.view.state.node(node).map_or_else(|| node.to_string(), |node| node.api.description.hostname.clone())
-    }
-
     /// Stores the audit record before the node gets the request. Also returns whether a container runs with the volume.
     async fn begin(&self, action: &str, node: NodeId, request: Request) -> ApiResult<(VolumeStream, bool)> {
         let record = audit::new_record(&self.view.state, self.subject, &self.caller, action);
-        let detail = format!("on node {}", self.hostname(node));
+        let detail = format!("on node {}", self.view.state.hostname(node));
         serve::record(&self.context, AuditRecord { object: self.volume.clone(), detail, ..record }).await?;
         let mut stream = VolumeStream::open(streams(&self.context)?, node, request).await?;
         let Message::Accepted { is_in_use } = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message().into()) };

@@ -111,6 +111,7 @@ fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeCopy 
     let record = state.volumes().named(&name);
     let copy = record.and_then(|record| record.copies.get(&node_id));
     let hostname = state.node(node_id).map(|node| &node.api.description.hostname).or(copy.map(|copy| &copy.hostname));
+    let node = hostname.cloned().unwrap_or_default();
     let tasks = volume_users(state, &name, node_id).filter(|task| !task.status.state.is_terminal());
     let of_tasks = tasks.filter_map(|task| Some(&state.spec(task.spec)?.service_name));
     let recorded = copy.into_iter().flat_map(|copy| copy.slots.keys()).filter(|service| state.service_named(service).is_some());
@@ -122,16 +123,5 @@ fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeCopy 
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => "",
     };
-    VolumeCopy {
-        name,
-        driver,
-        scope,
-        mountpoint,
-        labels,
-        node_id,
-        node: hostname.cloned().unwrap_or_default(),
-        size,
-        services,
-        state: text,
-    }
+    VolumeCopy { name, driver, scope, mountpoint, labels, node_id, node, size, services, state: text }
 }

@@ -2,7 +2,7 @@
 
 pub(super) mod rules;
 
-use super::{NodeStreams, OpenError, hostname};
+use super::{NodeStreams, OpenError};
 use crate::call::CallError;
 use axum::body::Body;
 use bytes::Bytes;
@@ -76,7 +76,7 @@ impl NodeStreams {
         }
         if response.sources.is_empty() && accepts_registry_digest && matches!(kind, SearchKind::ForTask | SearchKind::ForRestrictedTask) {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
-                Some(node) => response.puller = Some(hostname(&state, node)),
+                Some(node) => response.puller = Some(state.hostname(node)),
                 // The puller may have finished after the start of a shared search.
                 None => response = select(self.search(&query).await),
             }
@@ -109,7 +109,7 @@ impl NodeStreams {
         response.sources = admit_sources(&state, query, sources);
         if response.sources.is_empty() && name.digest().is_none() && !settings.searches_workers(name) {
             let workers = all_nodes().into_iter().filter(|node| role_of(&state, *node) == Role::Worker).collect();
-            response.ignored_worker = ask(SearchMethod::ByList, workers).await.holders.first().map(|node| hostname(&state, *node));
+            response.ignored_worker = ask(SearchMethod::ByList, workers).await.holders.first().map(|node| state.hostname(*node));
         }
         response
     }

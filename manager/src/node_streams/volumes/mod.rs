@@ -2,7 +2,7 @@
 
 mod copier;
 
-use super::{NodeStreams, OpenError, byte_stream, chunk_channel, hostname};
+use super::{NodeStreams, OpenError, byte_stream, chunk_channel};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -41,7 +41,7 @@ impl VolumeStream {
             Request::List { .. } => streams.call(query, None, to_node).await,
             _ => streams.open(query, to_node).await,
         };
-        let hostname = hostname(&streams.store.state(), node);
+        let hostname = streams.store.state().hostname(node);
         let stream = match timeout(UPGRADE_TIMEOUT, upgrade(byte_stream(from_node.map_err(classify)?, chunks_tx, |_| ()))).await {
             Ok(Ok(Some(stream))) => stream,
             Ok(Ok(None)) => return Err(VolumeError::Refused(format!("the agent of node {hostname} cannot serve volumes; upgrade it"))),
@@ -137,7 +137,7 @@ pub(crate) async fn list_volumes(
         let Message::Volumes(volumes) = stream.reader.receive().await? else { return Err(VolumeError::unexpected_message()) };
         stream.reader.wait_for_success().await.map(|()| volumes)
     };
-    timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&hostname(&streams.store.state(), node)))?
+    timeout(LIST_TIMEOUT, list).await.map_err(|_| silent(&streams.store.state().hostname(node)))?
 }
 
 /// Returns the engine's filters for the local volumes whose names contain one of `names`.

@@ -16,7 +16,7 @@ use crate::{
 };
 use std::{cmp::Reverse, sync::Arc};
 use swarm_state::{Service, Task};
-use swarm_types::{TaskState, UpdateState};
+use swarm_types::TaskState;
 
 /// What an update has yet to do in a slot.
 pub(crate) enum UpdateWork {
@@ -53,11 +53,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
 
 /// Whether an update of the service replaces tasks. It does not during a pause or a canary.
 pub(crate) fn is_rolling(service: &Service) -> bool {
-    !is_paused(service) && service.canary.is_none()
-}
-
-pub(crate) fn is_paused(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Paused | UpdateState::RollbackPaused))
+    !service.is_paused() && service.canary.is_none()
 }
 
 /// Whether an update changes the slot and waits for it. It skips the slots that are free, excluded or those of canary tasks.

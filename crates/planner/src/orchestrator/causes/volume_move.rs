@@ -11,7 +11,7 @@ use crate::{
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
     volume_moves::{printable, require_no_global_user},
-    volumes::mounts::{group_users, hostname, slot_volumes},
+    volumes::mounts::{group_users, slot_volumes},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Task, Volume, VolumeMove};
@@ -95,12 +95,12 @@ impl<'a> MovePass<'_, 'a> {
         if let Some(lost) =
             [source, target].into_iter().find(|id| state.node(*id).is_none_or(|node| node.api.status.state == NodeState::Down))
         {
-            return Err(format!("node {} is down", hostname(state, lost)));
+            return Err(format!("node {} is down", state.hostname(lost)));
         }
         if may_run_tasks(state.node(target).map(|node| &**node)) {
             Ok(())
         } else {
-            Err(format!("node {} is drained", hostname(state, target)))
+            Err(format!("node {} is drained", state.hostname(target)))
         }
     }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use swarm_state::Service;
-use swarm_types::{TaskState, Timestamp, UpdateState};
+use swarm_types::{TaskState, Timestamp};
 
 /// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It precedes the beginning of further ones.
 pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
@@ -27,9 +27,8 @@ pub(crate) fn advance_update(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeS
         return stop_duplicate_tasks(pass, reconciled, settings);
     }
     if service.rollout.is_none() {
-        let is_updating = service.update.as_ref().is_some_and(|u| matches!(u.state, UpdateState::Updating | UpdateState::RollbackStarted));
         // Without a running update, only the reconciled slots can have become outdated.
-        if !is_updating && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none()) {
+        if !service.is_updating() && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none()) {
             return Progress::Complete;
         }
         match count_outdated(pass) {

@@ -5,7 +5,7 @@ use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
     orchestrator::{
-        causes::outdated::{is_paused, remaining_work},
+        causes::outdated::remaining_work,
         eligibility::is_excluded,
         replacement::settings::{UpdateSettings, is_rolling_back},
         service_pass::ServicePass,
@@ -25,7 +25,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
     for task in pass.tasks(key).iter() {
         let service = pass.service();
-        let Some(rollout) = service.rollout.as_ref().filter(|_| !is_paused(&service)) else { return };
+        let Some(rollout) = service.rollout.as_ref().filter(|_| !service.is_paused()) else { return };
         let settings = UpdateSettings::of(&service);
         if settings.failure_action == FailureAction::Continue {
             return;
