@@ -104,7 +104,7 @@ impl View {
         }
     }
 
-    /// Whether [`Self::redact_error`] hides a part of this error from any client. Such an error must keep its wording.
+    /// Whether the error quotes a private value. It must then keep the words by which [`Self::redact_error`] finds it.
     #[must_use]
     pub fn is_private_error(error: &str) -> bool {
         QUOTING_ERRORS.iter().any(|(words, _)| error.contains(words))

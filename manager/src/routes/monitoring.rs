@@ -20,7 +20,7 @@ pub(crate) fn check_proxy(state: &State, list: &RouteList) -> Vec<Finding> {
     let Some(proxy) = state.proxy() else { return Vec::new() };
     let mut findings = Vec::from_iter(check_nodes(state, proxy));
     for (check, message) in [(ROUTE_CHECK, "every route has a healthy task"), (CERTIFICATE_CHECK, "every route has its certificates")] {
-        let mut problems = list.routes.iter().flat_map(|route| &route.problems);
+        let mut problems = list.routes.iter().flat_map(|route| &route.problems).chain(&findings);
         if problems.all(|finding| (finding.check == CERTIFICATE_CHECK) != (check == CERTIFICATE_CHECK)) {
             findings.push(Finding::ok(check, message));
         }

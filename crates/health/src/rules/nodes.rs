@@ -96,7 +96,7 @@ fn cluster_title(check: &str) -> &'static str {
     }
 }
 
-/// Turns the equal problems of several nodes into one, which has the key and the advice of the first node.
+/// Turns the equal problems of several nodes into one, which has the key of the first node.
 #[must_use]
 pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
     let mut positions = BTreeMap::new();
@@ -114,6 +114,7 @@ pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
     for (problem, names) in groups.iter_mut().filter(|(_, names)| names.len() > 1) {
         let rest = if names.len() > NAMES_MAX { format!(" and {} more", names.len() - NAMES_MAX) } else { String::new() };
         problem.title = node_title(&problem.check, &format!("{} nodes", names.len()), "are");
+        problem.advice = problem.node.map_or(problem.advice.clone(), |first| problem.advice.replace(first.as_str(), "NODE"));
         problem.cause += &format!(" This affects {}{rest}.", names[..names.len().min(NAMES_MAX)].join(", "));
     }
     groups.into_iter().map(|(problem, _)| problem).collect()

@@ -147,7 +147,7 @@ fn describe_silent_node(node: &Node) -> Option<Finding> {
     let advice = format!("Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone", node.id());
     match node.api.status.state {
         NodeState::Ready => Some(Finding::error("node", "the node sent no results", "Run `swarm doctor --local` on that host")),
-        NodeState::Unknown => Some(Finding::warning("session", "the node has joined and never connected", advice)),
+        NodeState::Unknown => Some(Finding::warning("node", "the node has joined and never connected", advice)),
         NodeState::Disconnected => Some(Finding::error("node", "the node is disconnected", advice)),
         NodeState::Down => None,
     }

@@ -217,7 +217,7 @@ async fn a_follower_knows_which_managers_the_leader_reaches() {
     follower.leadership.send_replace(Leadership::Other(RemoteManager { node_id: node_id(2), addr: String::new() }));
     assert_eq!(field(&follower.get("/swarm/summaries/nodes").await.1["Rows"], "/State"), ["ready", "ready", "unreachable"]);
     let (_, problems) = follower.get("/swarm/summaries/problems").await;
-    assert_eq!(field(&problems["Rows"], "/Cause"), ["2 of 3 managers are reachable, and the quorum is 2. The leader does not reach m3."]);
+    assert_eq!(field(&problems["Rows"], "/Advice"), ["Start or demote the managers at 10.0.0.3:2377 (m3)."]);
 }
 
 #[tokio::test(start_paused = true)]
