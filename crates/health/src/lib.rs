@@ -15,13 +15,15 @@ mod reasons;
 mod slots;
 mod tally;
 
+mod observations;
 mod problem;
 mod rules;
 
+pub use observations::Observations;
 pub use problem::{Problem, StartTimes};
 pub use reasons::Reason;
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
-pub use rules::{Observations, find_problems, nodes::merge_nodes};
+pub use rules::{find_problems, nodes::merge_nodes};
 pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_key, slot_rank};
 pub use tally::{NodeTally, ServiceTally, Tally};
 pub use usage::{Usage, limits, reservations, to_usage};

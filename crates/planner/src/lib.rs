@@ -75,7 +75,6 @@ pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, 
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
-pub use scheduler::filters::Filter;
 pub use scheduler::placement_preview::preview_placement;
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
@@ -84,7 +83,7 @@ pub use specs::constraint::{Constraint, ConstraintError, is_spread_descriptor, p
 pub use specs::defaults::insert_defaults;
 pub use specs::spec_diff::is_up_to_date;
 pub use specs::template::PREFERENCES_MAX;
-pub use status_text::{TaskError, has_failed_update};
+pub use status_text::{Filter, TaskError, has_failed_update};
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
 pub use volume_moves::{cancel_move, end_copy_pass, start_move};
 pub use volumes::commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};

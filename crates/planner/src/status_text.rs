@@ -2,14 +2,62 @@
 //!
 //! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and 0.1.0 has stored nothing else.
 
-use crate::{
-    canary::ROLLED_BACK,
-    predicates::is_unschedulable,
-    scheduler::filters::{FILTERS, Filter, NO_NODE},
-    volumes::binding::REASON_PREFIX,
-};
+use crate::{canary::ROLLED_BACK, predicates::is_unschedulable, volumes::binding::REASON_PREFIX};
 use swarm_state::Task;
 use swarm_types::UpdateStatus;
+
+/// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Filter {
+    Ready,
+    Resource,
+    Plugin,
+    Constraint,
+    Platform,
+    CdiEngine,
+    MissingDevice,
+    DeviceInUse,
+    HostPort,
+    MaxReplicas,
+    With,
+    NeverWith,
+}
+
+pub(crate) const FILTERS: [Filter; 12] = [
+    Filter::Ready,
+    Filter::Resource,
+    Filter::Plugin,
+    Filter::Constraint,
+    Filter::Platform,
+    Filter::CdiEngine,
+    Filter::MissingDevice,
+    Filter::DeviceInUse,
+    Filter::HostPort,
+    Filter::MaxReplicas,
+    Filter::With,
+    Filter::NeverWith,
+];
+
+pub(crate) const NO_NODE: &str = "no suitable node";
+
+impl Filter {
+    pub(crate) fn phrase(self) -> &'static str {
+        match self {
+            Self::Ready => "not available for new tasks",
+            Self::Resource => "insufficient resources",
+            Self::Plugin => "missing plugin",
+            Self::Constraint => "scheduling constraints not satisfied",
+            Self::Platform => "unsupported platform",
+            Self::CdiEngine => "CDI devices need Docker Engine 28.2",
+            Self::MissingDevice => "missing device",
+            Self::DeviceInUse => "device already in use",
+            Self::HostPort => "host-mode port already in use",
+            Self::MaxReplicas => "max replicas per node limit exceed",
+            Self::With => "must run with",
+            Self::NeverWith => "must never run with",
+        }
+    }
+}
 
 /// The meaning of a task's error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -44,7 +44,7 @@ mod volumes;
 mod tests;
 
 pub use cluster::cluster_info;
-pub(crate) use cluster::doctor::ClusterSurvey;
+pub(crate) use cluster::survey::ClusterSurvey;
 pub(crate) use context::ControllerFailures;
 pub use context::{Context, DiagnosesFuture, ForwardError, ForwardFuture, ForwardedMarker, Forwarder};
 pub(crate) use ineffective::swarm_warnings;

@@ -1,7 +1,6 @@
 //! Lists the deployments that need the operator.
 
-use super::Observations;
-use crate::{Kind, Problem, Reference, reasons::to_redacted_sentence};
+use crate::{Kind, Observations, Problem, Reference, reasons::to_redacted_sentence};
 use swarm_state::Stack;
 use swarm_types::deploy::Outcome;
 

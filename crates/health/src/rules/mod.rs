@@ -7,11 +7,10 @@ mod service;
 mod users;
 mod workloads;
 
-use crate::{problem::Problem, reference::NaturalOrder, tally::Tally};
+use crate::{observations::Observations, problem::Problem, reference::NaturalOrder};
 use std::{cmp::Reverse, collections::BTreeMap};
-use swarm_access::View;
 use swarm_state::{Node, Service};
-use swarm_types::{Finding, Timestamp, autoscale::AutoscaleStatus, routes::RouteList};
+use swarm_types::Finding;
 
 /// Each rule with the name of its check. A finding keeps its own name. Nodes come first, because they often cause the other problems.
 const RULES: &[(&str, Rule)] = &[
@@ -34,18 +33,6 @@ enum Rule {
     /// Runs only for a view of the whole cluster.
     Node(fn(&Observations<'_>, &Node) -> Vec<Problem>),
     Service(fn(&Observations<'_>, &Service) -> Option<Problem>),
-}
-
-/// The state, and what a manager knows beside it.
-pub struct Observations<'a> {
-    pub view: &'a View,
-    pub now: Timestamp,
-    /// It must come from the same view, like `routes`.
-    pub tally: &'a Tally,
-    pub routes: &'a RouteList,
-    /// The results of the checks that need a host or Raft.
-    pub findings: &'a [Finding],
-    pub autoscaling: &'a dyn Fn(&Service) -> Option<AutoscaleStatus>,
 }
 
 /// Returns the errors first.

@@ -1,7 +1,6 @@
 //! Explains what is wrong with the nodes and the managers, for a client that sees the whole cluster.
 
-use super::Observations;
-use crate::{Kind, NaturalOrder, Problem, Reference, node_name};
+use crate::{Kind, NaturalOrder, Observations, Problem, Reference, node_name};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

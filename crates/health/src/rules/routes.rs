@@ -1,7 +1,6 @@
 //! Lists the problems of routes and their certificates.
 
-use super::Observations;
-use crate::{Kind, Problem, Reference};
+use crate::{Kind, Observations, Problem, Reference};
 use std::collections::BTreeSet;
 use swarm_types::{Finding, Severity};
 

@@ -1,8 +1,7 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
-use super::Observations;
 use crate::{
-    Health, Problem, Reason, ServiceTally, has_container, node_name,
+    Health, Observations, Problem, Reason, ServiceTally, has_container, node_name,
     reasons::to_redacted_sentence,
     slots::{Fault, FaultKind},
 };

@@ -1,7 +1,6 @@
 //! Finds the users whose last credential expires.
 
-use super::Observations;
-use crate::{Kind, Problem, Reference};
+use crate::{Kind, Observations, Problem, Reference};
 use std::time::Duration;
 use swarm_types::{Finding, access::User};
 

@@ -1,8 +1,7 @@
 //! Finds the problems of schedules, sidecars, placement, volumes and devices.
 
-use super::Observations;
 use crate::{
-    Kind, Problem, Reason, Reference, has_container, node_name,
+    Kind, Observations, Problem, Reason, Reference, has_container, node_name,
     tally::{failed_run, is_suspended},
 };
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
 use super::{affinity, sidecars::SidecarTemplates};
+pub(crate) use crate::status_text::Filter;
 use crate::{
     accounting::{
         devices::{DeviceShortage, claim_devices},
@@ -8,44 +9,11 @@ use crate::{
     },
     predicates::is_ready,
     specs::template::Template,
+    status_text::{FILTERS, NO_NODE},
 };
 use std::collections::BTreeSet;
 use swarm_state::{Node, State};
 use swarm_types::{GenericResource, NetworkId, NodeId, Platform, ServiceId, host_access::HostSettings, sidecar::is_sidecar};
-
-/// The filters in the order of evaluation. A rejected node counts only for the first filter that fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Filter {
-    Ready,
-    Resource,
-    Plugin,
-    Constraint,
-    Platform,
-    CdiEngine,
-    MissingDevice,
-    DeviceInUse,
-    HostPort,
-    MaxReplicas,
-    With,
-    NeverWith,
-}
-
-pub(crate) const FILTERS: [Filter; 12] = [
-    Filter::Ready,
-    Filter::Resource,
-    Filter::Plugin,
-    Filter::Constraint,
-    Filter::Platform,
-    Filter::CdiEngine,
-    Filter::MissingDevice,
-    Filter::DeviceInUse,
-    Filter::HostPort,
-    Filter::MaxReplicas,
-    Filter::With,
-    Filter::NeverWith,
-];
-
-pub(crate) const NO_NODE: &str = "no suitable node";
 
 /// The requirements of a group of identical tasks.
 #[derive(Debug, Clone)]
@@ -209,23 +177,6 @@ impl Filter {
             Self::MaxReplicas => "max_replicas",
             Self::With => "with",
             Self::NeverWith => "never_with",
-        }
-    }
-
-    pub(crate) fn phrase(self) -> &'static str {
-        match self {
-            Self::Ready => "not available for new tasks",
-            Self::Resource => "insufficient resources",
-            Self::Plugin => "missing plugin",
-            Self::Constraint => "scheduling constraints not satisfied",
-            Self::Platform => "unsupported platform",
-            Self::CdiEngine => "CDI devices need Docker Engine 28.2",
-            Self::MissingDevice => "missing device",
-            Self::DeviceInUse => "device already in use",
-            Self::HostPort => "host-mode port already in use",
-            Self::MaxReplicas => "max replicas per node limit exceed",
-            Self::With => "must run with",
-            Self::NeverWith => "must never run with",
         }
     }
 

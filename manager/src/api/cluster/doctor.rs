@@ -1,42 +1,30 @@
 //! Collects what `crates/health` needs beside the state, for the doctor, the web UI and the metrics. Only the doctor waits for the nodes.
 
+use super::survey::ClusterSurvey;
 use crate::{
     api::{
         Context,
         commit::require_cluster,
         status::{ApiResult, json},
     },
-    routes::{check_proxy, visible_routes},
+    routes::check_proxy,
     store::Peer,
 };
 use http::StatusCode;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::View;
-use swarm_health::{Observations, Problem, Tally, find_problems, node_name};
+use swarm_health::{Observations, Problem, find_problems, node_name};
 use swarm_pki::RootBundle;
 use swarm_protocol::DiagnoseRequest;
 use swarm_state::{Node, State};
-use swarm_types::{Finding, Labels, NodeState, PortHandover, Severity, Timestamp, routes::RouteList};
+use swarm_types::{Finding, Labels, NodeState, PortHandover, Severity, Timestamp};
 
 /// A controller also fails during a conflict or an election.
 const CONTROLLER_GRACE: Duration = Duration::from_secs(30);
 /// The default lifetime of a node certificate. It leaves time for a rotation that waits for nodes that are down.
 const ROOT_DAYS_MIN: u64 = 90;
 
-/// The passes over the whole view that the problems share with the other summaries.
-pub(crate) struct ClusterSurvey {
-    pub(in crate::api) now: Timestamp,
-    pub(in crate::api) peers: Vec<Peer>,
-    pub(in crate::api) tally: Tally,
-    pub(in crate::api) routes: RouteList,
-}
-
 impl ClusterSurvey {
-    pub(crate) fn new(view: &View, peers: Vec<Peer>) -> Self {
-        let now = crate::now();
-        Self { now, peers, tally: Tally::new(view, now), routes: visible_routes(view, now) }
-    }
-
     /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run their checks only while the API port is on.
     pub(crate) fn list_problems(&self, context: &Context, view: &View) -> Vec<Problem> {
         let is_responsive = |node: &Node| node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive;

@@ -7,6 +7,7 @@ pub(super) mod backup;
 pub(super) mod doctor;
 pub(super) mod encryption;
 pub(super) mod events;
+pub(super) mod survey;
 
 use crate::{
     api::{

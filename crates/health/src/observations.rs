@@ -1,0 +1,18 @@
+//! Defines the input of the rules.
+
+use crate::tally::Tally;
+use swarm_access::View;
+use swarm_state::Service;
+use swarm_types::{Finding, Timestamp, autoscale::AutoscaleStatus, routes::RouteList};
+
+/// The state, and what a manager knows beside it.
+pub struct Observations<'a> {
+    pub view: &'a View,
+    pub now: Timestamp,
+    /// It must come from the same view, like `routes`.
+    pub tally: &'a Tally,
+    pub routes: &'a RouteList,
+    /// The results of the checks that need a host or Raft.
+    pub findings: &'a [Finding],
+    pub autoscaling: &'a dyn Fn(&Service) -> Option<AutoscaleStatus>,
+}
