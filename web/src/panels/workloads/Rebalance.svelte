@@ -3,7 +3,7 @@
   import { openAction } from "../../actions/action.svelte";
   import { cancelRebalance } from "../../actions/nodes";
   import { poll } from "../../api/connection.svelte";
-  import type { Rebalance, TaskMove } from "../../api/schema";
+  import type { TaskMove } from "../../api/schema";
   import Bar from "../../components/Bar.svelte";
   import { count } from "../../lib/format";
 
