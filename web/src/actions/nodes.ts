@@ -14,7 +14,7 @@ export async function drain(row: NodeRow): Promise<Action> {
   const waiting = moves.Rows.filter((move) => move.Outcome === "waits").length;
   const warnings = [
     waiting && `${count(waiting, "task")} will find no other node.`,
-    ...moves.Warnings.map((text) => `${text.replace(/^volume /, "Volume ")}.`),
+    ...moves.Warnings.map((text) => `${text.replace(/^volume (.*)/, "Volume $1. Move it on the page “Volumes” first")}.`),
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({
