@@ -1,4 +1,4 @@
-//! Reads the texts in the status of a task or an update. No other file of the managers' crates does.
+//! Interprets the texts in the status of a task or an update. No other file of the managers' crates does.
 //!
 //! The texts are a stored format: Docker's clients match them, dockerd writes some of them, and 0.1.0 has stored nothing else.
 

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-/// A proxy that is silent for this long hangs, unless it is starved. The agent then kills it.
+/// The agent kills a proxy that is silent for this long, unless the proxy only waits for the CPU or the disk.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Leaves half of Prometheus' default timeout for the other metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
