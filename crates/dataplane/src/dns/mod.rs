@@ -19,7 +19,7 @@ mod zone;
 
 pub use answer::{Decision, Transport, decide};
 pub use redirect::{EMBEDDED_RESOLVER, Redirect, remove_redirect};
-pub use server::{Counters, RedirectListener, Server};
+pub use server::{RedirectListener, Server};
 pub use zone::{Client, Forward, Tables, Zone};
 
 #[cfg(test)]

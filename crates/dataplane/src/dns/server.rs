@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
@@ -38,17 +37,6 @@ const BACKLOG: i32 = 128;
 /// Keeps a persistent socket error from spinning a CPU.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
 
-/// Query counts since the server was created.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counters {
-    pub answered: u64,
-    pub forwarded: u64,
-    /// Forwarded queries that got no response or exceeded a limit.
-    pub failed: u64,
-    /// Queries from unknown sources.
-    pub refused: u64,
-}
-
 /// The node's DNS server. Dropping it closes its sockets.
 #[derive(Debug)]
 pub struct Server {
@@ -65,15 +53,6 @@ struct ServerState {
     upstream: Upstream,
     forwards: Limits,
     streams: Limits,
-    counts: AtomicCounters,
-}
-
-#[derive(Debug, Default)]
-struct AtomicCounters {
-    answered: AtomicU64,
-    forwarded: AtomicU64,
-    failed: AtomicU64,
-    refused: AtomicU64,
 }
 
 /// The sockets of one network.
@@ -125,7 +104,6 @@ impl Server {
             upstream: Upstream::default(),
             forwards: Limits::new(FORWARDS_MAX.0, FORWARDS_MAX.1),
             streams: Limits::new(STREAMS_MAX.0, STREAMS_MAX.1),
-            counts: AtomicCounters::default(),
         };
         Self { shared: Arc::new(shared), listeners: Mutex::default(), sockets: Mutex::default() }
     }
@@ -138,18 +116,6 @@ impl Server {
     #[must_use]
     pub fn tables(&self) -> Arc<Tables> {
         self.shared.tables()
-    }
-
-    #[must_use]
-    pub fn counters(&self) -> Counters {
-        let counts = &self.shared.counts;
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Counters {
-            answered: read(&counts.answered),
-            forwarded: read(&counts.forwarded),
-            failed: read(&counts.failed),
-            refused: read(&counts.refused),
-        }
     }
 
     /// Listens on a network's gateway addresses, even if they are not assigned yet. Idempotent; reopens the sockets if the namespace was
@@ -256,39 +222,25 @@ impl ServerState {
             }
             _ => decide(&tables, network, source, bytes, transport, rand::random()),
         };
-        let count = |count: &AtomicU64| count.fetch_add(1, Ordering::Relaxed);
         match decision {
             Decision::Ignore => Action::Ignore,
-            Decision::Reply(reply) => {
-                count(&self.counts.answered);
-                Action::Reply(reply)
-            }
-            Decision::Refuse(reply) => {
-                count(&self.counts.refused);
-                Action::Reply(reply)
-            }
+            Decision::Reply(reply) | Decision::Refuse(reply) => Action::Reply(reply),
             Decision::ForwardTo(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers.into())),
             Decision::ForwardToHost => match self.host.servers() {
                 Ok(servers) => self.forward(source, bytes, ForwardTarget::Servers(servers)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the host's resolv.conf");
-                    self.fail(bytes)
+                    Action::Reply(failure(bytes, ResponseCode::ServFail))
                 }
             },
         }
     }
 
     fn forward(&self, source: IpAddr, bytes: &[u8], target: ForwardTarget) -> Action {
-        self.counts.forwarded.fetch_add(1, Ordering::Relaxed);
         match self.forwards.take(source) {
             Some(permit) => Action::ForwardTo(target, permit),
-            None => self.fail(bytes),
+            None => Action::Reply(failure(bytes, ResponseCode::ServFail)),
         }
-    }
-
-    fn fail(&self, bytes: &[u8]) -> Action {
-        self.counts.failed.fetch_add(1, Ordering::Relaxed);
-        Action::Reply(failure(bytes, ResponseCode::ServFail))
     }
 
     /// Returns the upstream response, or SERVFAIL if there is none.
@@ -300,11 +252,7 @@ impl ServerState {
                 response.inspect_err(|error| tracing::debug!(%error, "the embedded resolver of a container did not respond")).ok()
             }
         };
-        if let Some(answer) = answer {
-            return answer;
-        }
-        self.counts.failed.fetch_add(1, Ordering::Relaxed);
-        failure(query, ResponseCode::ServFail)
+        answer.unwrap_or_else(|| failure(query, ResponseCode::ServFail))
     }
 }
 

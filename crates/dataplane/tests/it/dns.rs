@@ -206,7 +206,6 @@ fn unknown_clients_are_refused() {
     assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::Refused, 0));
     let answer = query_by_tcp(&stranger, &question("example.com", None));
     assert_eq!(answer.metadata.response_code, ResponseCode::Refused);
-    assert_eq!(fixture.server.counters().refused, 2);
 }
 
 #[test]
@@ -230,8 +229,6 @@ fn forwarding_fails_over_between_upstream_servers() {
     assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
     fixture.publish(1, Forward::Servers(vec![silent]));
     assert_eq!(fixture.query("example.com").metadata.response_code, ResponseCode::ServFail);
-    let counters = fixture.server.counters();
-    assert_eq!((counters.forwarded, counters.failed), (5, 1));
 }
 
 #[test]
