@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 
 /// Subdirectories of the state directory.
 pub(crate) const LOG_DIR: &str = "log";
@@ -57,10 +57,7 @@ pub(crate) fn ensure_dir(dir: &Path) -> Result<(), FileError> {
 /// After a failed write-back Linux keeps the pages and marks them clean. Reads then return data that is not on the disk, and the next sync
 /// writes nothing.
 pub(crate) fn drop_page_cache(path: &Path) -> Result<(), FileError> {
-    let file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        opened => opened.map_err(failed("open", path))?,
-    };
+    let Some(file) = ignore_not_found(File::open(path)).map_err(failed("open", path))? else { return Ok(()) };
     let advised = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     advised.map_err(|errno| failed("drop the page cache of", path)(errno.into()))
 }

@@ -1,7 +1,6 @@
 //! Stores the data keys in `dek.json`, and wraps them with the key-encryption key while autolock is on.
 
 use std::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -219,11 +218,8 @@ pub(crate) fn is_malformed(dir: &Path) -> Result<bool, KeysError> {
 }
 
 fn read_file(path: &Path) -> Result<Option<KeyFile>, KeysError> {
-    let bytes = match std::fs::read(path) {
-        Ok(bytes) => Zeroizing::new(bytes),
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(files::failed("read", path)(error).into()),
-    };
+    let bytes = swarm_files::ignore_not_found(std::fs::read(path)).map_err(files::failed("read", path))?;
+    let Some(bytes) = bytes.map(Zeroizing::new) else { return Ok(None) };
     let malformed = || KeysError::Malformed { path: path.to_path_buf() };
     // The parser's message could quote the key, so it is not passed on.
     let KeyFileVersion { version } = serde_json::from_slice(&bytes).map_err(|_| malformed())?;

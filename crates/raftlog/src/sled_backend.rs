@@ -526,12 +526,9 @@ pub(crate) fn mark_path(database: &Path) -> PathBuf {
 
 /// Syncs sled's blob files. The values are small, so there are normally none.
 fn sync_blobs(dir: &Path) -> Result<(), LogError> {
-    let entries = match std::fs::read_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(files::failed("list", dir))?,
-    };
+    let entries = swarm_files::ignore_not_found(std::fs::read_dir(dir)).map_err(files::failed("list", dir))?;
     let mut found = false;
-    for entry in entries {
+    for entry in entries.into_iter().flatten() {
         let path = entry.map_err(files::failed("list", dir))?.path();
         File::open(&path).and_then(|file| file.sync_all()).map_err(files::failed("sync", &path))?;
         found = true;

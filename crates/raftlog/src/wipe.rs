@@ -1,7 +1,8 @@
 //! Deletes the state of a member, or moves it aside.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use swarm_files::ignore_not_found;
 
 use crate::files::{self, FileError, LOG_DIR, SNAPSHOT_DIR};
 use crate::keys::{self, KeysError};
@@ -43,10 +44,7 @@ pub fn set_aside(dir: &Path, aside: &str) -> Result<(), FileError> {
     }
     for name in names {
         let from = dir.join(&name);
-        match std::fs::rename(&from, to.join(&name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            renamed => renamed.map_err(files::failed("set aside", &from))?,
-        }
+        ignore_not_found(std::fs::rename(&from, to.join(&name))).map_err(files::failed("set aside", &from))?;
     }
     files::sync_dir(&to)?;
     files::sync_dir(dir)
@@ -55,10 +53,7 @@ pub fn set_aside(dir: &Path, aside: &str) -> Result<(), FileError> {
 /// Finishes a wipe that a crash interrupted.
 pub(crate) fn remove_discarded(dir: &Path, name: &str) -> Result<(), FileError> {
     let discarded = discarded(dir, name);
-    match std::fs::remove_dir_all(&discarded) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(files::failed("remove", &discarded)(error)),
-        _ => Ok(()),
-    }
+    ignore_not_found(std::fs::remove_dir_all(&discarded)).map(drop).map_err(files::failed("remove", &discarded))
 }
 
 /// Renames a directory before removing it, so that a partly deleted database is never opened.
@@ -66,10 +61,7 @@ fn discard(dir: &Path, name: &str) -> Result<(), FileError> {
     remove_discarded(dir, name)?;
     let path = dir.join(name);
     let discarded = discarded(dir, name);
-    match std::fs::rename(&path, &discarded) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        renamed => renamed.map_err(files::failed("set aside", &path))?,
-    }
+    ignore_not_found(std::fs::rename(&path, &discarded)).map_err(files::failed("set aside", &path))?;
     files::sync_dir(dir)?;
     remove_discarded(dir, name)?;
     files::sync_dir(dir)

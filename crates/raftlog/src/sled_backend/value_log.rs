@@ -11,12 +11,13 @@
 
 use std::cell::LazyCell;
 use std::fs::File;
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use nix::sys::statvfs::statvfs;
+use swarm_files::ignore_not_found;
 
 use crate::LogError;
 use crate::backend::StoredRecord;
@@ -125,10 +126,7 @@ impl ValueLog {
     /// Returns `None` if the file is missing or too short.
     pub(super) fn read(&self, location: Location) -> Result<Option<Vec<u8>>, LogError> {
         let path = self.path(location.file_number);
-        let file = match File::open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(files::failed("open", &path))?,
-        };
+        let Some(file) = ignore_not_found(File::open(&path)).map_err(files::failed("open", &path))? else { return Ok(None) };
         // A damaged length must not cause a huge allocation.
         let available = file.metadata().map_err(files::failed("read", &path))?.len().saturating_sub(location.offset);
         let Some(length) = usize::try_from(location.length_bytes).ok().filter(|_| location.length_bytes <= available) else {
@@ -149,9 +147,8 @@ impl ValueLog {
             range.first += 1;
         }
         let path = self.path(purged.file_number);
-        let file = match File::options().write(true).open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            opened => opened.map_err(files::failed("open", &path))?,
+        let Some(file) = ignore_not_found(File::options().write(true).open(&path)).map_err(files::failed("open", &path))? else {
+            return Ok(());
         };
         if purged.offset.checked_add(purged.length_bytes) == Some(file.metadata().map_err(files::failed("read", &path))?.len()) {
             if purged.file_number == range.last {

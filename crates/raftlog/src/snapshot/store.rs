@@ -195,13 +195,9 @@ impl<C: RaftTypeConfig<NodeId = u64>> SnapshotStore<C> {
 
     /// The file size of the newest snapshot; zero if there is none. Blocks on the disk.
     pub fn newest_bytes(&self) -> Result<u64, SnapshotError> {
-        match self.newest_first()?.first() {
-            None => Ok(0),
-            Some(path) => match std::fs::metadata(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
-                found => Ok(found.map_err(files::failed("read the size of", path))?.len()),
-            },
-        }
+        let Some(path) = self.newest_first()?.into_iter().next() else { return Ok(0) };
+        let metadata = swarm_files::ignore_not_found(std::fs::metadata(&path)).map_err(files::failed("read the size of", &path))?;
+        Ok(metadata.map_or(0, |metadata| metadata.len()))
     }
 
     pub(super) fn sealer(&self) -> &Sealer {
