@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use swarm_files::{Durability, FileMode, replace_file};
+use swarm_files::{Durability, FileMode, ignore_not_found, replace_file};
 use zeroize::Zeroizing;
 
 use crate::credentials::{Credentials, CredentialsError};
@@ -173,10 +173,8 @@ impl CertStore {
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.remove_wiped()?;
         self.remove_key_ring()?;
-        match fs::rename(&self.dir, self.state_dir.join(WIPED_DIR)) {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(source) => return Err(io_error("rename", &self.dir)(source)),
+        if ignore_not_found(fs::rename(&self.dir, self.state_dir.join(WIPED_DIR))).map_err(io_error("rename", &self.dir))?.is_none() {
+            return Ok(());
         }
         sync_dir(&self.state_dir)?;
         self.remove_wiped()
@@ -236,11 +234,8 @@ impl CertStore {
 
     fn remove_wiped(&self) -> Result<(), StoreError> {
         let wiped = self.state_dir.join(WIPED_DIR);
-        match fs::remove_dir_all(&wiped) {
-            Ok(()) => sync_dir(&self.state_dir),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(source) => Err(io_error("remove", &wiped)(source)),
-        }
+        let removed = ignore_not_found(fs::remove_dir_all(&wiped)).map_err(io_error("remove", &wiped))?;
+        if removed.is_some() { sync_dir(&self.state_dir) } else { Ok(()) }
     }
 }
 
@@ -270,11 +265,7 @@ fn parse_pair(chain: &str, key: &str, cert_path: &Path, key_path: &Path) -> Resu
 
 /// The file's text; `None` if there is no such file.
 fn read(path: &Path) -> Result<Option<Zeroizing<String>>, StoreError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(Zeroizing::new(text))),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(io_error("read", path)(source)),
-    }
+    ignore_not_found(fs::read_to_string(path).map(Zeroizing::new)).map_err(io_error("read", path))
 }
 
 fn write_atomically(path: &Path, content: &str, mode: FileMode) -> Result<(), StoreError> {
