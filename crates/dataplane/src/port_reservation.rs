@@ -228,13 +228,9 @@ fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
     let mut found = Vec::new();
     // An IPv6 socket may be bound to an IPv4-mapped address.
     for table in [protocol.to_string(), format!("{protocol}6")] {
-        let sockets = match File::open(format!("/proc/thread-self/net/{table}")) {
-            Ok(sockets) => BufReader::new(sockets),
-            // A kernel without IPv6.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error),
-        };
-        for line in sockets.lines().skip(1) {
+        // A kernel without IPv6 lacks the second table.
+        let Some(sockets) = swarm_files::ignore_not_found(File::open(format!("/proc/thread-self/net/{table}")))? else { continue };
+        for line in BufReader::new(sockets).lines().skip(1) {
             match listener(protocol, &line?) {
                 Some(own) if own.port() == port => found.push(own.ip().to_canonical()),
                 Some(_) => {}
