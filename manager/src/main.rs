@@ -96,8 +96,5 @@ fn raise_priority() -> io::Result<()> {
     if nix::unistd::getsid(None)? != nix::unistd::getpid() {
         return Ok(());
     }
-    match fs::write("/proc/self/autogroup", NICE.to_string()) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    swarm_files::ignore_not_found(fs::write("/proc/self/autogroup", NICE.to_string())).map(drop)
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_protocol::restriction::{Restriction, is_guest_name};
-use swarm_state::{Event, Object, State, Task};
+use swarm_state::{Object, State, Task};
 use swarm_types::{
     Labels, MountType, NetworkId,
     access::{GrantKind, Grants, StackPolicy, stack_of},
@@ -25,12 +25,6 @@ pub(super) fn restricting_policy(object: Option<&Object>) -> Option<&StackPolicy
         Object::StackPolicy(policy) if policy.restricted => Some(policy),
         _ => None,
     }
-}
-
-/// A write under a quota renews the policy without changing it.
-pub(super) fn changes_restriction(event: &Event) -> bool {
-    let grants = |object| restricting_policy(object).map(|policy| &policy.grants);
-    grants(event.old.as_ref()) != grants(event.new.as_ref())
 }
 
 /// Only the node expands a template, so any path may contain such a source.

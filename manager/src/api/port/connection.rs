@@ -5,7 +5,7 @@ use super::{
     authentication::{Client, Peer, authenticate},
     browser::{headers::name_forwarded_caller, serve_public},
     dispatch::dispatch,
-    half_close::{ByteStream, DelayedEnd},
+    half_close::DelayedEnd,
     limits::Share,
     open_request::{ConnectionSignals, OpenRequest},
     system::add_server_headers,
@@ -30,6 +30,7 @@ use hyper_util::{
 };
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 use swarm_protocol::{Caller, Subject};
+use swarm_rpc::node_stream::ByteStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::SetOnce,

@@ -9,6 +9,7 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
+use swarm_rpc::node_stream::ByteStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Sleep, sleep},
@@ -16,10 +17,6 @@ use tokio::{
 
 /// A client that has disconnected looks like one that has only stopped sending. Its request is cancelled after this time.
 const GRACE: Duration = Duration::from_secs(20);
-
-pub(super) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
 /// Delays the end of the input while a handler runs.
 pub(super) struct DelayedEnd {

@@ -1,6 +1,6 @@
 //! Keeps the addresses and the published ports of all hosts current. The nodes need them to isolate the tasks of restricted stacks.
 
-use crate::{dispatcher::restrictions::changes_restriction, routes::runs_on};
+use crate::routes::{changes_restriction, runs_on};
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 use swarm_protocol::{
     proxy::patch_map,

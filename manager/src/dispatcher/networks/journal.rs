@@ -9,10 +9,7 @@ use super::{
     host_table::{build_hosts, update_hosts},
     proxy_table::{PROXY_NETWORK, ProxyTable},
 };
-use crate::{
-    dispatcher::{networks, restrictions::changes_restriction},
-    store::Committed,
-};
+use crate::{dispatcher::networks, routes::changes_restriction, store::Committed};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
