@@ -8,7 +8,7 @@ use swarm_types::PayloadObject;
 
 pub(super) fn payload<'a, K: PayloadKind>(view: &'a View, input: &str) -> Result<&'a Arc<PayloadObject<K>>, ResolveError> {
     let state = &view.state;
-    let exact = K::parse(input).and_then(|id| K::get(state, id));
+    let exact = input.parse::<K>().ok().and_then(|id| K::get(state, id));
     let named = || K::named(state, input).filter(|object| object.spec.name == input);
     let is_shown = |object: &&Arc<PayloadObject<K>>| view.shows_payload(K::GRANT, &object.spec);
     match exact.filter(is_shown).or_else(|| named().filter(is_shown)) {

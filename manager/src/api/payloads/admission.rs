@@ -15,7 +15,8 @@ use swarm_access::{Admission, View, check_new_payload_data, check_version_space}
 use swarm_planner::replace_payload_data;
 use swarm_state::{Change, Guard, State};
 use swarm_types::{
-    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadObject, PayloadSpec, SecretId, Version, validate::check_payload,
+    CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject, PayloadSpec, SecretId, Version,
+    validate::check_payload,
 };
 
 pub(in crate::api) struct CreatePayload<K> {
@@ -48,7 +49,8 @@ impl<K: PayloadKind> CreatePayload<K> {
         check_payload(&self.spec, K::NOUN, K::BYTES_LIMIT)?;
         check_certificate::<K>(&self.spec.labels, &self.spec.data)?;
         let now = crate::now();
-        Ok(Arc::new(PayloadObject { id: K::random(), version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
+        let id = K::from(PayloadId::from_random(rand::random()));
+        Ok(Arc::new(PayloadObject { id, version: Version::default(), created_at: now, updated_at: now, spec: self.spec }))
     }
 }
 
@@ -177,7 +179,7 @@ fn guard_references<'a, K: PayloadKind>(state: &State, references: impl Iterator
     let mut guards = Vec::new();
     let mut names = Vec::new();
     for (id, name) in references {
-        let found = K::parse(id).and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
+        let found = id.parse::<K>().ok().and_then(|id| K::get(state, id)).filter(|object| object.spec.name == name);
         match found {
             Some(object) => guards.push(Guard::At(K::into_object(Arc::clone(object)).key(), object.version)),
             None => names.push(name.to_owned()),

@@ -1,12 +1,14 @@
 //! Abstracts over the differences between secrets and configs, which together are called payloads.
 
 use serde::Serialize;
-use std::{fmt, sync::Arc};
+use std::{fmt, str::FromStr, sync::Arc};
 use swarm_state::{Object, State};
 use swarm_types::{Config, ConfigId, ContainerSpec, PayloadId, PayloadObject, Secret, SecretId, access::GrantKind};
 
 /// Implemented by the id types of secrets and configs.
-pub(in crate::api) trait PayloadKind: Copy + Ord + Into<PayloadId> + Serialize + fmt::Display + 'static {
+pub(in crate::api) trait PayloadKind:
+    Copy + Ord + FromStr + From<PayloadId> + Into<PayloadId> + Serialize + fmt::Display + 'static
+{
     /// The noun in error messages.
     const NOUN: &'static str;
     /// Lets another stack use the object.
@@ -17,8 +19,6 @@ pub(in crate::api) trait PayloadKind: Copy + Ord + Into<PayloadId> + Serialize +
     const HAS_DRIVER: bool;
     const FILTERS: &'static [&'static str];
 
-    fn parse(text: &str) -> Option<Self>;
-    fn random() -> Self;
     fn get(state: &State, id: Self) -> Option<&Arc<PayloadObject<Self>>>;
     fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<PayloadObject<Self>>>;
     fn all(state: &State) -> impl Iterator<Item = &Arc<PayloadObject<Self>>>;
@@ -32,14 +32,6 @@ impl PayloadKind for SecretId {
     const BYTES_LIMIT: usize = 512_000;
     const HAS_DRIVER: bool = true;
     const FILTERS: &'static [&'static str] = &["id", "label", "name", "names"];
-
-    fn parse(text: &str) -> Option<Self> {
-        Self::parse(text).ok()
-    }
-
-    fn random() -> Self {
-        Self::from_random(rand::random())
-    }
 
     fn get(state: &State, id: Self) -> Option<&Arc<Secret>> {
         state.secret(id)
@@ -68,14 +60,6 @@ impl PayloadKind for ConfigId {
     const BYTES_LIMIT: usize = 1_024_000;
     const HAS_DRIVER: bool = false;
     const FILTERS: &'static [&'static str] = &["id", "label", "name"];
-
-    fn parse(text: &str) -> Option<Self> {
-        Self::parse(text).ok()
-    }
-
-    fn random() -> Self {
-        Self::from_random(rand::random())
-    }
 
     fn get(state: &State, id: Self) -> Option<&Arc<Config>> {
         state.config(id)
