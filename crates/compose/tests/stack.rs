@@ -146,7 +146,6 @@ fn a_stack_contains_the_objects_that_its_services_use() {
     let names: Vec<&str> = stack.spec.networks.iter().map(|network| network.name.as_str()).collect();
     assert_eq!(names, ["s_default", "s_front"]);
     assert!(networks[1].contains(r#""Subnet":"10.9.0.0/24""#) && networks[1].contains(r#""Driver":"overlay""#), "{networks:?}");
-    assert_eq!(stack.external_networks, ["outer"]);
     let secret = &stack.spec.secrets[0];
     assert_eq!((secret.name.as_str(), secret.data.bytes()), ("s_key", &b"s3cret"[..]));
     let config = &stack.spec.configs[0];
@@ -197,7 +196,8 @@ fn ignored_options_cause_warnings() {
             "network n: network.external.name is deprecated. Please set network.name with external: true",
         ]
     );
-    assert_eq!(stack.external_networks, ["other"]);
+    assert!(stack.spec.networks.is_empty());
+    assert_eq!(stack.spec.services[0].spec.task_template.networks[0].target, "other");
     assert!(serde_json_of(&stack.spec.services[0].spec.task_template.restart_policy).contains("any"));
 }
 

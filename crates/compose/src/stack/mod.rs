@@ -32,8 +32,6 @@ use swarm_types::deploy::{StackServiceSpec, StackSpec};
 pub struct Stack {
     /// The objects, sorted by their keys in the compose files. Unused networks are omitted.
     pub spec: StackSpec,
-    /// The networks that must already exist.
-    pub external_networks: Vec<String>,
     /// By the name of a secret. A secret with a driver or with its value in a compose file has no entry.
     pub secret_sources: BTreeMap<String, SecretSource>,
     /// By the full name of a service. The caller builds these images, or calls [`Self::keep_deployed_images`].
@@ -70,13 +68,12 @@ impl Project {
             host_access::apply_keys(&context, node, &mut spec)?;
             services.push(StackServiceSpec { spec, depends_on: dependencies.for_service(&context, key) });
         }
-        let (networks, external_networks) = networks::for_stack(&context)?;
+        let networks = networks::for_stack(&context)?;
         let secrets = payloads::for_stack(&context, payloads::SECRETS)?;
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
         Ok(Stack {
             has_inline_secret: self.has_inline_secret(),
             spec: StackSpec { networks, secrets, configs, services },
-            external_networks,
             secret_sources: payloads::secret_sources(&context)?,
             builds: build::for_stack(&context)?,
             warnings: unsupported::warnings(&context)?,

@@ -55,8 +55,8 @@ fn attachment(target: String, mut aliases: Vec<String>, key: &str, driver_opts: 
     NetworkAttachmentConfig { target, aliases, driver_opts }
 }
 
-/// Returns the networks to create and the names of the external networks. Omits unused networks.
-pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<NetworkCreate>, Vec<String>)> {
+/// Returns the networks to create. Omits external and unused networks.
+pub(super) fn for_stack(context: &StackContext<'_>) -> Result<Vec<NetworkCreate>> {
     let mut names = BTreeSet::new();
     for service in context.section("services").values() {
         let used = network_settings(service)?;
@@ -66,7 +66,6 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<NetworkCreate
         names.extend(used.into_keys());
     }
     let mut to_create = Vec::new();
-    let mut external_names = Vec::new();
     for key in names {
         let Some(network) = context.object("networks", &key) else {
             to_create.push(NetworkCreate { name: context.scoped_name(&key), ..default_request(context) });
@@ -85,13 +84,11 @@ pub(super) fn for_stack(context: &StackContext<'_>) -> Result<(Vec<NetworkCreate
             "enable_ipv4",
             "enable_ipv6",
         ])?;
-        if external(network)?.is_some() {
-            external_names.push(name);
-        } else {
+        if external(network)?.is_none() {
             to_create.push(NetworkCreate { name, ..create(context, network)? });
         }
     }
-    Ok((to_create, external_names))
+    Ok(to_create)
 }
 
 fn default_request(context: &StackContext<'_>) -> NetworkCreate {
