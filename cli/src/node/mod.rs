@@ -8,13 +8,13 @@ mod role;
 pub(crate) mod update;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use crate::query::{Filters, escape};
-use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
+use crate::render::inspect::{InspectArgs, InspectFormat, InspectOutput};
 use crate::render::list::ListArgs;
-use crate::render::task_table::{TaskFlags, print_tasks};
+use crate::render::task_table::{PsArgs, print_tasks};
 use swarm_client::paths;
 use swarm_template::ObjectKind;
 use swarm_types::{Node, Task};
@@ -44,26 +44,10 @@ pub(crate) enum NodeCommand {
     Rm(RmArgs),
     /// Promote one or more nodes to manager in the swarm
     #[command(override_usage = "NODE [NODE...]")]
-    Promote(NodesArgs),
+    Promote(PositionalArgs),
     /// Demote one or more nodes from manager in the swarm
     #[command(override_usage = "NODE [NODE...]")]
-    Demote(NodesArgs),
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct InspectArgs {
-    #[command(flatten)]
-    inspect: InspectFlags,
-    #[arg(hide = true)]
-    nodes: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct PsArgs {
-    #[command(flatten)]
-    tasks: TaskFlags,
-    #[arg(hide = true)]
-    nodes: Vec<String>,
+    Demote(PositionalArgs),
 }
 
 #[derive(clap::Args, Debug)]
@@ -71,12 +55,6 @@ pub(crate) struct RmArgs {
     /// Force remove a node from the swarm
     #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     force: Option<bool>,
-    #[arg(hide = true)]
-    nodes: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct NodesArgs {
     #[arg(hide = true)]
     nodes: Vec<String>,
 }
@@ -94,23 +72,23 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
         NodeCommand::Rebalance(args) => rebalance::rebalance(&args, invocation, cli).await,
         NodeCommand::Rm(args) => rm(&args, invocation, cli).await,
         NodeCommand::Promote(args) => {
-            invocation.at_least_one_arg(&args.nodes)?;
-            role::set_role(&args.nodes, swarm_types::Role::Manager, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            role::set_role(&args.args, swarm_types::Role::Manager, cli).await
         }
         NodeCommand::Demote(args) => {
-            invocation.at_least_one_arg(&args.nodes)?;
-            role::set_role(&args.nodes, swarm_types::Role::Worker, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            role::set_role(&args.args, swarm_types::Role::Worker, cli).await
         }
     }
 }
 
 async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    invocation.at_least_one_arg(&args.nodes)?;
+    invocation.at_least_one_arg(&args.args)?;
     let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
     let form = InspectFormat::parse(format)?;
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
-        for name_or_id in &args.nodes {
+        for name_or_id in &args.args {
             let reference = cli.api.resolve_self(name_or_id).await?;
             let node: Node = cli.api.get(&format!("/nodes/{}", escape(&reference))).await?;
             text.push_str(&pretty::pretty(&node));
@@ -120,7 +98,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
         return print(&text);
     }
     let mut output = InspectOutput::new(form);
-    for name_or_id in &args.nodes {
+    for name_or_id in &args.args {
         let json = match cli.api.resolve_self(name_or_id).await {
             Ok(reference) => cli.api.get_text(&format!("/nodes/{}", escape(&reference))).await,
             Err(failure) => Err(failure),
@@ -132,7 +110,7 @@ async fn inspect(args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliR
 
 async fn ps(args: &PsArgs, cli: &Cli) -> CliResult {
     let me = ["self".to_owned()];
-    let nodes = if args.nodes.is_empty() { &me[..] } else { &args.nodes };
+    let nodes = if args.args.is_empty() { &me[..] } else { &args.args };
     let mut tasks: Vec<Task> = Vec::new();
     let mut failures = Vec::new();
     for name_or_id in nodes {

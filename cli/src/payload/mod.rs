@@ -8,11 +8,11 @@ mod update;
 mod versions;
 
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::print;
 use crate::query::escape;
-use crate::render::inspect::{InspectFlags, InspectFormat, InspectOutput};
+use crate::render::inspect::{InspectArgs, InspectFormat, InspectOutput};
 use crate::render::list::ListArgs;
 use create::{ConfigCreateArgs, SecretCreateArgs};
 use kind::PayloadKind;
@@ -37,7 +37,7 @@ pub(crate) enum SecretCommand {
     Inspect(InspectArgs),
     /// Remove one or more secrets
     #[command(override_usage = "SECRET [SECRET...]", alias = "remove")]
-    Rm(RmArgs),
+    Rm(PositionalArgs),
 }
 
 #[derive(clap::Subcommand, Debug)]
@@ -56,21 +56,7 @@ pub(crate) enum ConfigCommand {
     Inspect(InspectArgs),
     /// Remove one or more configs
     #[command(override_usage = "CONFIG [CONFIG...]", alias = "remove")]
-    Rm(RmArgs),
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct InspectArgs {
-    #[command(flatten)]
-    inspect: InspectFlags,
-    #[arg(hide = true)]
-    objects: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct RmArgs {
-    #[arg(hide = true)]
-    objects: Vec<String>,
+    Rm(PositionalArgs),
 }
 
 pub(crate) async fn run_secret(command: SecretCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
@@ -102,14 +88,14 @@ async fn ls(kind: PayloadKind, args: &ListArgs, invocation: &Invocation, cli: &C
 }
 
 async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    invocation.at_least_one_arg(&args.objects)?;
+    invocation.at_least_one_arg(&args.args)?;
     let format = if args.inspect.pretty.unwrap_or_default() { "pretty" } else { args.inspect.format.as_deref().unwrap_or_default() };
     let form = InspectFormat::parse(format)?;
     let path = |name_or_id: &String| format!("{}/{}", kind.path(), escape(name_or_id));
     if matches!(form, InspectFormat::Pretty) {
         let mut text = String::new();
         let versions = VersionList::fetch(kind, cli).await?;
-        for name_or_id in &args.objects {
+        for name_or_id in &args.args {
             let json = cli.api.get_text(&path(name_or_id)).await?;
             let read = |error: DecodeError| CliError::new(error.to_string());
             text.push_str(&match kind {
@@ -121,13 +107,13 @@ async fn inspect(kind: PayloadKind, args: &InspectArgs, invocation: &Invocation,
     }
     let object_kind = if kind == PayloadKind::Secret { ObjectKind::Secret } else { ObjectKind::Config };
     let mut output = InspectOutput::new(form);
-    for name_or_id in &args.objects {
+    for name_or_id in &args.args {
         output.add(object_kind, cli.api.get_text(&path(name_or_id)).await);
     }
     output.finish()
 }
 
-async fn rm(kind: PayloadKind, args: &RmArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    invocation.at_least_one_arg(&args.objects)?;
-    cli.api.delete_each(&args.objects, |object| format!("{}/{}", kind.path(), escape(object))).await
+async fn rm(kind: PayloadKind, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.args)?;
+    cli.api.delete_each(&args.args, |object| format!("{}/{}", kind.path(), escape(object))).await
 }

@@ -14,6 +14,14 @@ pub(crate) struct InspectFlags {
     pub(crate) pretty: Option<bool>,
 }
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct InspectArgs {
+    #[command(flatten)]
+    pub(crate) inspect: InspectFlags,
+    #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}
+
 pub(crate) enum InspectFormat {
     /// An indented JSON array.
     Indented,

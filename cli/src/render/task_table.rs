@@ -31,6 +31,14 @@ pub(crate) struct TaskFlags {
     pub(crate) filter: Vec<String>,
 }
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct PsArgs {
+    #[command(flatten)]
+    pub(crate) tasks: TaskFlags,
+    #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}
+
 const FORMATS: Formats = Formats {
     table: "table {{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
     raw: Some(

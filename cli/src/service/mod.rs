@@ -25,12 +25,12 @@ mod top;
 pub(crate) mod update;
 
 use crate::cli::Cli;
-use crate::command_line::{Invocation, values};
+use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::CliResult;
 use crate::query::escape;
-use crate::render::inspect::InspectFlags;
+use crate::render::inspect::InspectArgs;
 use crate::render::list::ListArgs;
-use crate::render::task_table::TaskFlags;
+use crate::render::task_table::PsArgs;
 use crate::revisions::{self, DiffArgs, HistoryArgs};
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 use swarm_client::paths;
@@ -96,7 +96,7 @@ pub(crate) enum ServiceCommand {
     Diff(DiffArgs),
     /// Remove one or more services
     #[command(override_usage = "SERVICE [SERVICE...]", alias = "remove")]
-    Rm(RmArgs),
+    Rm(PositionalArgs),
 }
 
 #[derive(clap::Args, Debug)]
@@ -148,22 +148,6 @@ pub(crate) struct CpArgs {
 }
 
 #[derive(clap::Args, Debug)]
-pub(crate) struct PsArgs {
-    #[command(flatten)]
-    tasks: TaskFlags,
-    #[arg(hide = true)]
-    services: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct InspectArgs {
-    #[command(flatten)]
-    inspect: InspectFlags,
-    #[arg(hide = true)]
-    services: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
     #[command(flatten)]
     flags: UpdateFlags,
@@ -194,12 +178,6 @@ pub(crate) struct RollbackArgs {
 pub(crate) struct PromoteArgs {
     #[command(flatten)]
     wait: WaitFlags,
-    #[arg(hide = true)]
-    services: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct RmArgs {
     #[arg(hide = true)]
     services: Vec<String>,
 }
@@ -235,12 +213,12 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
             _ => Err(invocation.wrong_args("requires 2 arguments")),
         },
         ServiceCommand::Ps(args) => {
-            invocation.at_least_one_arg(&args.services)?;
-            ps::ps(&args.tasks, &args.services, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            ps::ps(&args.tasks, &args.args, cli).await
         }
         ServiceCommand::Inspect(args) => {
-            invocation.at_least_one_arg(&args.services)?;
-            inspect::inspect(&args.inspect, &args.services, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            inspect::inspect(&args.inspect, &args.args, cli).await
         }
         ServiceCommand::Update(args) => {
             let service = invocation.one_arg(&args.services)?;
@@ -265,8 +243,8 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         ServiceCommand::History(args) => revisions::history("service", &args, invocation, cli).await,
         ServiceCommand::Diff(args) => revisions::diff("service", &args, invocation, cli).await,
         ServiceCommand::Rm(args) => {
-            invocation.at_least_one_arg(&args.services)?;
-            cli.api.delete_each(&args.services, |service| format!("/services/{}", escape(service))).await
+            invocation.at_least_one_arg(&args.args)?;
+            cli.api.delete_each(&args.args, |service| format!("/services/{}", escape(service))).await
         }
     }
 }

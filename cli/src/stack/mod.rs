@@ -22,8 +22,9 @@ use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::query::{Filters, with_stack_filter};
-use crate::render::inspect::{InspectFlags, print_objects};
-use crate::render::task_table::{TaskFlags, print_tasks};
+use crate::render::inspect::{InspectArgs, print_objects};
+use crate::render::list::ListArgs;
+use crate::render::task_table::{PsArgs, TaskFlags, print_tasks};
 use crate::revisions::{self, DiffArgs, HistoryArgs};
 use crate::service;
 use deploy::{DeployArgs, RollbackArgs};
@@ -73,7 +74,7 @@ pub(crate) enum StackCommand {
     Rm(RmArgs),
     /// List the services in the stack
     #[command(override_usage = "[OPTIONS] STACK")]
-    Services(ServicesArgs),
+    Services(ListArgs),
     /// Show the grants that a deployer lacks for a Compose file
     #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack check -c shop.yml shop")]
     Check(CheckArgs),
@@ -103,14 +104,6 @@ pub(crate) struct CheckArgs {
 }
 
 #[derive(clap::Args, Debug)]
-pub(crate) struct InspectArgs {
-    #[command(flatten)]
-    flags: InspectFlags,
-    #[arg(hide = true)]
-    stacks: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
 pub(crate) struct ConfigArgs {
     #[command(flatten)]
     files: FileFlags,
@@ -133,26 +126,10 @@ pub(crate) struct LsArgs {
 }
 
 #[derive(clap::Args, Debug)]
-pub(crate) struct PsArgs {
-    #[command(flatten)]
-    tasks: TaskFlags,
-    #[arg(hide = true)]
-    stacks: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
     /// Do not wait for stack removal (default true)
     #[arg(short = 'd', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     detach: Option<bool>,
-    #[arg(hide = true)]
-    stacks: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct ServicesArgs {
-    #[command(flatten)]
-    list: crate::render::list::ListFlags,
     #[arg(hide = true)]
     stacks: Vec<String>,
 }
@@ -179,7 +156,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             ls::ls(args.format.as_deref(), args.all.unwrap_or_default(), cli).await
         }
         StackCommand::Ps(args) => {
-            let stack = one_stack(&args.stacks, invocation)?;
+            let stack = one_stack(&args.args, invocation)?;
             ps(&args.tasks, stack, cli).await
         }
         StackCommand::Rm(args) => {
@@ -188,7 +165,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             rm::rm(&args.stacks, args.detach.unwrap_or(true), cli).await
         }
         StackCommand::Services(args) => {
-            let stack = one_stack(&args.stacks, invocation)?;
+            let stack = one_stack(&args.args, invocation)?;
             services(&args.list, stack, cli).await
         }
         StackCommand::Check(args) => {
@@ -203,8 +180,8 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         }
         StackCommand::Quota(args) => update_policy(&args.stacks, args.to_update(), invocation, cli).await,
         StackCommand::Inspect(args) => {
-            invocation.at_least_one_arg(&args.stacks)?;
-            print_objects(&args.flags, args.stacks.iter().map(|stack| paths::inspect_stack(stack)), pretty::pretty, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            print_objects(&args.inspect, args.args.iter().map(|stack| paths::inspect_stack(stack)), pretty::pretty, cli).await
         }
         StackCommand::Reset(PositionalArgs { args }) => {
             invocation.at_least_one_arg(&args)?;

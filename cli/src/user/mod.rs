@@ -9,7 +9,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::CliResult;
 use crate::output::{print, print_line};
-use crate::render::inspect::{InspectFlags, print_objects};
+use crate::render::inspect::{InspectArgs, print_objects};
 use crate::render::list::FORMAT_HELP;
 use credential::CredentialFlags;
 use swarm_client::paths;
@@ -60,14 +60,6 @@ pub(crate) struct CreateArgs {
     allow: Vec<Right>,
     #[command(flatten)]
     credential: CredentialFlags,
-    #[arg(hide = true)]
-    users: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct InspectArgs {
-    #[command(flatten)]
-    flags: InspectFlags,
     #[arg(hide = true)]
     users: Vec<String>,
 }
@@ -129,8 +121,8 @@ pub(crate) async fn run(command: UserCommand, invocation: &Invocation, cli: &Cli
     match command {
         UserCommand::Create(args) => create(args, invocation, cli).await,
         UserCommand::Inspect(args) => {
-            invocation.at_least_one_arg(&args.users)?;
-            print_objects(&args.flags, args.users.iter().map(|name| paths::inspect_user(name)), show::pretty, cli).await
+            invocation.at_least_one_arg(&args.args)?;
+            print_objects(&args.inspect, args.args.iter().map(|name| paths::inspect_user(name)), show::pretty, cli).await
         }
         UserCommand::Ls(args) => {
             invocation.no_args(&args.args)?;
