@@ -120,13 +120,7 @@ enum RootCommand {
     Reference,
     /// Help about the command
     #[command(hide = true, override_usage = "[COMMAND]")]
-    Help(HelpArgs),
-}
-
-#[derive(clap::Args, Debug)]
-struct HelpArgs {
-    #[arg(hide = true)]
-    command: Vec<String>,
+    Help(PositionalArgs),
 }
 
 pub(crate) fn tree() -> clap::Command {
@@ -181,7 +175,7 @@ fn leaf_matches(matches: &ArgMatches) -> &ArgMatches {
 
 fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
     let command = match line.command {
-        RootCommand::Help(args) => return help(&args.command),
+        RootCommand::Help(args) => return help(&args.args),
         RootCommand::Completion(args) => return system::completion(&args, invocation, &mut tree()),
         RootCommand::Man(args) => return system::man(&args, invocation, tree()),
         RootCommand::Reference => return print(&system::render_reference(&tree())),

@@ -2,7 +2,7 @@
 
 use crate::cli::Cli;
 use crate::color;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors};
 use crate::render::list::{FORMAT_HELP, ago, capitalized, choose_format, print_rows};
@@ -26,12 +26,6 @@ pub(crate) struct HistoryArgs {
     format: Option<String>,
     #[arg(hide = true)]
     names: Vec<String>,
-}
-
-#[derive(clap::Args, Debug)]
-pub(crate) struct DiffArgs {
-    #[arg(hide = true)]
-    words: Vec<String>,
 }
 
 /// `kind` is `stack` or `service`.
@@ -61,8 +55,8 @@ pub(crate) async fn history(kind: &str, args: &HistoryArgs, invocation: &Invocat
 }
 
 /// Compares the revisions `FROM` and `TO`. The manager chooses the missing ones: the newest, and the one before it.
-pub(crate) async fn diff(kind: &str, args: &DiffArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let Some((name, numbers)) = args.words.split_first().filter(|(_, numbers)| numbers.len() <= 2) else {
+pub(crate) async fn diff(kind: &str, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let Some((name, numbers)) = args.args.split_first().filter(|(_, numbers)| numbers.len() <= 2) else {
         return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments"));
     };
     let mut query = Vec::new();

@@ -18,7 +18,6 @@ use create::{ConfigCreateArgs, SecretCreateArgs};
 use kind::PayloadKind;
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
-use update::UpdateArgs;
 use versions::VersionList;
 
 #[derive(clap::Subcommand, Debug)]
@@ -28,7 +27,7 @@ pub(crate) enum SecretCommand {
     Create(SecretCreateArgs),
     /// Store a new version of a secret, and give it to its services
     #[command(override_usage = "SECRET file|-")]
-    Update(UpdateArgs),
+    Update(PositionalArgs),
     /// List secrets
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),
@@ -47,7 +46,7 @@ pub(crate) enum ConfigCommand {
     Create(ConfigCreateArgs),
     /// Store a new version of a config, and give it to its services
     #[command(override_usage = "CONFIG file|-")]
-    Update(UpdateArgs),
+    Update(PositionalArgs),
     /// List configs
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),

@@ -2,20 +2,14 @@
 
 use super::{create::read_data, kind::PayloadKind, versions::VersionList};
 use crate::cli::Cli;
-use crate::command_line::Invocation;
+use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::CliResult;
 use crate::output::print_line;
 use crate::query::escape;
 use swarm_types::{PayloadObject, PayloadSpec};
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct UpdateArgs {
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
-
 /// Prints the current version. It does not wait for the services.
-pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+pub(super) async fn run(kind: PayloadKind, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let data = read_data(kind, file)?.into();
     let PayloadObject::<String> { id, version, spec, .. } = cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;

@@ -31,7 +31,7 @@ use crate::query::escape;
 use crate::render::inspect::InspectArgs;
 use crate::render::list::ListArgs;
 use crate::render::task_table::PsArgs;
-use crate::revisions::{self, DiffArgs, HistoryArgs};
+use crate::revisions::{self, HistoryArgs};
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 use swarm_client::paths;
 
@@ -78,10 +78,10 @@ pub(crate) enum ServiceCommand {
     Runs(runs::RunsArgs),
     /// Suspend the schedule of one or more jobs
     #[command(override_usage = "SERVICE [SERVICE...]")]
-    Suspend(runs::SuspendArgs),
+    Suspend(PositionalArgs),
     /// Resume the schedule of one or more jobs
     #[command(override_usage = "SERVICE [SERVICE...]")]
-    Resume(runs::SuspendArgs),
+    Resume(PositionalArgs),
     /// Update all tasks of a service to its canary
     #[command(override_usage = "[OPTIONS] SERVICE")]
     Promote(PromoteArgs),
@@ -93,7 +93,7 @@ pub(crate) enum ServiceCommand {
     History(HistoryArgs),
     /// Compare two revisions of a service
     #[command(override_usage = "SERVICE [FROM [TO]]")]
-    Diff(DiffArgs),
+    Diff(PositionalArgs),
     /// Remove one or more services
     #[command(override_usage = "SERVICE [SERVICE...]", alias = "remove")]
     Rm(PositionalArgs),

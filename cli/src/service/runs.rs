@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     cli::Cli,
-    command_line::{Invocation, values::boolean},
+    command_line::{Invocation, PositionalArgs, values::boolean},
     error::{CliError, CliResult},
     output::{print_line, warn},
     query::escape,
@@ -50,17 +50,11 @@ pub(crate) struct RunsArgs {
     services: Vec<String>,
 }
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct SuspendArgs {
-    #[arg(hide = true)]
-    services: Vec<String>,
-}
-
 /// Suspends or resumes the jobs.
-pub(super) async fn switch(path_of: fn(&str) -> String, args: &SuspendArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    invocation.at_least_one_arg(&args.services)?;
+pub(super) async fn switch(path_of: fn(&str) -> String, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    invocation.at_least_one_arg(&args.args)?;
     let mut failures = Vec::new();
-    for name in &args.services {
+    for name in &args.args {
         match cli.api.post_empty(&path_of(name), None::<&()>).await {
             Ok(()) => print_line(name)?,
             Err(error) => failures.push(error),

@@ -25,7 +25,7 @@ use crate::query::{Filters, with_stack_filter};
 use crate::render::inspect::{InspectArgs, print_objects};
 use crate::render::list::ListArgs;
 use crate::render::task_table::{PsArgs, TaskFlags, print_tasks};
-use crate::revisions::{self, DiffArgs, HistoryArgs};
+use crate::revisions::{self, HistoryArgs};
 use crate::service;
 use deploy::{DeployArgs, RollbackArgs};
 use files::FileFlags;
@@ -59,7 +59,7 @@ pub(crate) enum StackCommand {
     History(HistoryArgs),
     /// Compare two revisions of a stack, by default the last two
     #[command(override_usage = "STACK [FROM [TO]]")]
-    Diff(DiffArgs),
+    Diff(PositionalArgs),
     /// Return a stack to an earlier revision
     #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack rollback --to 3 shop")]
     Rollback(RollbackArgs),
