@@ -125,26 +125,24 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn ByteStream>, 
     })
 }
 
+/// A body that hyper can send on a spawned connection.
+pub(crate) trait RequestBody: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static {}
+
+impl<B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static> RequestBody for B {}
+
 /// Opens a connection and spawns its driver. Calls `on_close` when the connection closes.
-pub(crate) async fn open<B>(endpoint: &Endpoint, on_close: impl FnOnce() + Send + 'static) -> Result<http1::SendRequest<B>, BackendError>
-where
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
+pub(crate) async fn open<B: RequestBody>(
+    endpoint: &Endpoint,
+    on_close: impl FnOnce() + Send + 'static,
+) -> Result<http1::SendRequest<B>, BackendError> {
     handshake(endpoint, connect(endpoint).await?, on_close).await
 }
 
-async fn handshake<B>(
+async fn handshake<B: RequestBody>(
     endpoint: &Endpoint,
     stream: Box<dyn ByteStream>,
     on_close: impl FnOnce() + Send + 'static,
-) -> Result<http1::SendRequest<B>, BackendError>
-where
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
+) -> Result<http1::SendRequest<B>, BackendError> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|source| BackendError::broken(endpoint, source))?;
     tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
@@ -157,26 +155,16 @@ where
 }
 
 /// Sends one request on a new connection.
-pub(crate) async fn send<B>(endpoint: &Endpoint, request: Request<B>) -> Result<Response<Incoming>, BackendError>
-where
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
+pub(crate) async fn send<B: RequestBody>(endpoint: &Endpoint, request: Request<B>) -> Result<Response<Incoming>, BackendError> {
     send_on(endpoint, connect(endpoint).await?, request).await
 }
 
 /// Sends one request on `stream`. Errors name `endpoint`.
-pub(crate) async fn send_on<B>(
+pub(crate) async fn send_on<B: RequestBody>(
     endpoint: &Endpoint,
     mut stream: Box<dyn ByteStream>,
     request: Request<B>,
-) -> Result<Response<Incoming>, BackendError>
-where
-    B: Body + Send + 'static,
-    B::Data: Send,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
+) -> Result<Response<Incoming>, BackendError> {
     if let Some(query) = request.extensions().get::<LongQuery>().cloned() {
         let line_start = format!("{} {}", request.method(), request.uri());
         stream = Box::new(query.write_after(line_start, stream).await.map_err(|source| BackendError::broken(endpoint, source))?);
