@@ -204,6 +204,22 @@ paths:
       summary: Check the hosts, the cluster and the paths between nodes
       x-right: cluster
       x-served-by: agent
+  /swarm/leader-faults:
+    get:
+      description: Only managers call it. The API port does not serve it.
+      operationId: readLeaderFaults
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema: true
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Read the faults that only the leader observes
+      x-right: cluster
+      x-served-by: manager
   /swarm/login:
     post:
       description: Only the API port serves it. Other requests need no login before them.

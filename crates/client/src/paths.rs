@@ -146,6 +146,8 @@ pub fn plan_stack(id: &str) -> String {
 pub fn promote_canary(id: &str) -> String {
     format!("/swarm/services/{}/promote", percent_encode(id))
 }
+/// `GET`: Read the faults that only the leader observes.
+pub const READ_LEADER_FAULTS: &str = "/swarm/leader-faults";
 /// `GET`: Read the log of a stack, a service or a task.
 pub const READ_LOGS: &str = "/swarm/logs";
 /// `GET`: Read the newest stack file that a deployment has sent.

@@ -1,9 +1,9 @@
 //! Defines the input of the rules.
 
 use crate::tally::Tally;
+use std::collections::BTreeMap;
 use swarm_access::View;
-use swarm_state::Service;
-use swarm_types::{Finding, Timestamp, autoscale::AutoscaleStatus, routes::RouteList};
+use swarm_types::{Finding, ServiceId, Timestamp, routes::RouteList};
 
 /// The state, and what a manager knows beside it.
 pub struct Observations<'a> {
@@ -14,5 +14,6 @@ pub struct Observations<'a> {
     pub routes: &'a RouteList,
     /// The results of the checks that need a host or Raft.
     pub findings: &'a [Finding],
-    pub autoscaling: &'a dyn Fn(&Service) -> Option<AutoscaleStatus>,
+    /// The autoscaler's message for each service that cannot follow its load.
+    pub autoscale_obstacles: &'a BTreeMap<ServiceId, String>,
 }

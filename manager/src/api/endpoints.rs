@@ -6,7 +6,7 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    cluster::{self, audit_log, backup, doctor, events},
+    cluster::{self, audit_log, backup, doctor, events, survey::LEADER_FAULTS_PATH},
     networks::{self, diagnose},
     nodes::{self, rebalance},
     payloads,
@@ -31,7 +31,7 @@ pub(super) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
 pub(super) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
 pub(super) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.
-pub(super) const INTERNAL_PATHS: [&str; 3] = [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH, VOLUME_IMPORTS_PATH];
+pub(super) const INTERNAL_PATHS: [&str; 4] = [AUDIT_RECORDS_PATH, CREATE_SESSION_PATH, LEADER_FAULTS_PATH, VOLUME_IMPORTS_PATH];
 
 /// Defines a table of endpoints. Tests turn its doc comments and signatures into the reference, so the programs contain neither.
 macro_rules! declare_endpoints {
@@ -72,6 +72,9 @@ declare_endpoints! {
     /// - 200: The findings. Except with `setup`, they include the checks that passed.
     endpoint("GET", "/swarm/doctor", "swarm.doctor", Cluster, LeaderFanOutRead(|c, _, v| doctor::check_cluster(c, v).boxed()))
         => doctor() -> 200 Vec<Finding>;
+    /// Read the faults that only the leader observes. Only managers call it. The API port does not serve it.
+    endpoint("GET", LEADER_FAULTS_PATH, "swarm.leader-faults", Cluster, LeaderRead(|c, _, v| doctor::read_leader_faults(c, v)))
+        => read_leader_faults() -> 200 serde_json::Value;
     /// List the routes of the reverse proxy with their certificates and problems. Serves `swarm route ls` and `swarm route ca`. The
     /// response has no keys.
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)) => list_routes() -> 200 RouteList;
@@ -485,7 +488,8 @@ mod tests {
             assert_eq!(
                 matches!(handler, LeaderRead(_)),
                 *method == "GET"
-                    && (path.starts_with("/nodes") || ["/swarm/volume-moves", "/swarm/services/{id}/autoscale"].contains(path)),
+                    && (path.starts_with("/nodes")
+                        || [LEADER_FAULTS_PATH, "/swarm/volume-moves", "/swarm/services/{id}/autoscale"].contains(path)),
                 "{method} {path}"
             );
         }

@@ -31,10 +31,10 @@ pub(super) fn check_moves(Observations { view, now, .. }: &Observations<'_>, nod
 }
 
 pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
-    let status = (inputs.autoscaling)(service).filter(|status| status.obstacle.is_some())?;
+    let message = inputs.autoscale_obstacles.get(&service.id)?;
     let name = &service.current.spec.name;
     let advice = format!("See `swarm service inspect --pretty {name}`.");
-    Some(Problem::of_service(service, inputs.now, format!("{name} cannot follow its load"), &status.message, &advice))
+    Some(Problem::of_service(service, inputs.now, format!("{name} cannot follow its load"), message, &advice))
 }
 
 pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {

@@ -124,7 +124,7 @@ impl World {
             tally,
             routes: &RouteList::default(),
             findings,
-            autoscaling: &|_| None,
+            autoscale_obstacles: &Default::default(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Collects what `crates/health` needs beside the state, for the doctor, the web UI and the metrics. Only the doctor waits for the nodes.
 
-use super::survey::ClusterSurvey;
+use super::survey::{ClusterSurvey, LeaderFaults};
 use crate::{
     api::{
         Context,
@@ -47,15 +47,29 @@ impl ClusterSurvey {
             findings.push(check_root(&cluster.api.tls_info.trust_root, now));
             merge_adoption(findings, &cluster.api.spec.labels);
         }
-        for (name, (_, error)) in context.controller_failures.borrow().iter().filter(|(_, (since, _))| since.elapsed() > CONTROLLER_GRACE) {
-            let message = format!("the leader's controller {name:?} keeps failing: {error}");
-            findings.push(Finding::error("controller", message, "Read the log of the leader"));
-        }
-        let mut problems =
-            find_problems(&Observations { view, now, tally, routes, findings, autoscaling: &|it| context.autoscaling.status(it) });
+        let is_leader = context.store.leadership().borrow().is_own();
+        let LeaderFaults { controllers, ref autoscale_obstacles } =
+            if is_leader { observe_leader_faults(context, &view.state) } else { context.summarizer.leader_report().faults.clone() };
+        findings.extend(controllers);
+        let mut problems = find_problems(&Observations { view, now, tally, routes, findings, autoscale_obstacles });
         context.problem_starts.lock().expect("the lock is not poisoned").backdate(&mut problems, now);
         problems
     }
+}
+
+fn observe_leader_faults(context: &Context, state: &State) -> LeaderFaults {
+    let mut controllers = Vec::new();
+    for (name, (_, error)) in context.controller_failures.borrow().iter().filter(|(_, (since, _))| since.elapsed() > CONTROLLER_GRACE) {
+        let message = format!("the leader's controller {name:?} keeps failing: {error}");
+        controllers.push(Finding::error("controller", message, "Read the log of the leader"));
+    }
+    let statuses = state.services().filter_map(|service| Some((service.id, context.autoscaling.status(service)?)));
+    let blocked = statuses.filter(|(_, status)| status.obstacle.is_some());
+    LeaderFaults { controllers, autoscale_obstacles: blocked.map(|(id, status)| (id, status.message)).collect() }
+}
+
+pub(crate) fn read_leader_faults(context: &Context, view: &View) -> ApiResult {
+    json(StatusCode::OK, &observe_leader_faults(context, &view.state))
 }
 
 /// Responds with the problems, and with the checks that have passed.

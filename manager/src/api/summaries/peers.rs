@@ -1,17 +1,20 @@
-//! Tells a follower which managers the leader reaches.
+//! Tells a follower which managers the leader reaches, and which faults only the leader observes.
 
 use crate::{
-    api::Context,
+    api::{
+        Context,
+        cluster::survey::{LEADER_FAULTS_PATH, LeaderFaults},
+    },
     store::{Leadership, Peer},
 };
 use axum::body::{Body, to_bytes};
 use http::Request;
 use std::time::Duration;
 use swarm_engine_api::with_parameter;
-use swarm_types::{Node, NodeId, Reachability, RemoteManager, limits::OPERATOR_BATCH_BYTES_MAX};
+use swarm_types::{Node, Reachability, RemoteManager, limits::OPERATOR_BATCH_BYTES_MAX};
 use tokio::time::{Instant, timeout};
 
-/// Also the timeout of a request, so at most one is open.
+/// Also the timeout of a refresh, so at most one is open.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(2500);
 /// A summary uses the earlier response after this time, so a leader that does not respond delays no screen.
 const RESPONSE_WAIT: Duration = Duration::from_millis(200);
@@ -41,19 +44,26 @@ fn begin_refresh(context: &Context) -> bool {
 }
 
 async fn refresh(context: Context, leader: RemoteManager) {
-    match timeout(REFRESH_INTERVAL, fetch_unreachable(&context, &leader)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(unreachable) => context.summarizer.leader_report().unreachable = unreachable,
-        Err(error) => tracing::debug!(%error, "could not ask the leader which managers it reaches"),
+    if let Err(error) = timeout(REFRESH_INTERVAL, update_report(&context, &leader)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        tracing::debug!(%error, "could not ask the leader for its unreachable managers and its faults");
     }
 }
 
-async fn fetch_unreachable(context: &Context, leader: &RemoteManager) -> Result<Vec<NodeId>, axum::BoxError> {
+async fn update_report(context: &Context, leader: &RemoteManager) -> Result<(), axum::BoxError> {
     let query = with_parameter("", "filters", r#"{"role":{"manager":true}}"#);
-    let response = context.forward.forward(leader, Request::get(format!("/nodes{query}")).body(Body::empty())?).await?;
+    let nodes: Vec<Node> = fetch(context, leader, &format!("/nodes{query}")).await?;
+    let is_unreachable = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Unreachable);
+    context.summarizer.leader_report().unreachable = nodes.iter().filter(is_unreachable).map(|node| node.id).collect();
+    // A leader of 0.1 lacks this endpoint. The faults of its predecessor must not remain.
+    let faults: Result<LeaderFaults, _> = fetch(context, leader, LEADER_FAULTS_PATH).await;
+    context.summarizer.leader_report().faults = faults.as_ref().cloned().unwrap_or_default();
+    faults.map(drop)
+}
+
+async fn fetch<T: serde::de::DeserializeOwned>(context: &Context, leader: &RemoteManager, path: &str) -> Result<T, axum::BoxError> {
+    let response = context.forward.forward(leader, Request::get(path).body(Body::empty())?).await?;
     if !response.status().is_success() {
         return Err(format!("the leader responded with {}", response.status()).into());
     }
-    let nodes: Vec<Node> = serde_json::from_slice(&to_bytes(response.into_body(), OPERATOR_BATCH_BYTES_MAX).await?)?;
-    let is_unreachable = |node: &&Node| node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Unreachable);
-    Ok(nodes.iter().filter(is_unreachable).map(|node| node.id).collect())
+    Ok(serde_json::from_slice(&to_bytes(response.into_body(), OPERATOR_BATCH_BYTES_MAX).await?)?)
 }

@@ -24,6 +24,7 @@ const EXPECTATIONS: &str = "
     GET /swarm/unlockkey root 200 403
     GET /swarm/networks/diagnose root 200 403
     GET /swarm/doctor root 200 403
+    GET /swarm/leader-faults none 403 403
     GET /swarm/routes viewer 200 200
     GET /swarm/summaries/{id} viewer 200 200
     GET /swarm/watch viewer 400 400

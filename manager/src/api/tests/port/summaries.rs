@@ -2,6 +2,7 @@
 
 use super::*;
 use futures_util::{SinkExt as _, StreamExt as _};
+use swarm_types::autoscale::{AutoscaleStatus, Obstacle};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{Message, protocol},
@@ -198,14 +199,16 @@ async fn a_hostile_client_meets_limits() {
     assert!(Watcher::open(&world, &user).await.is_ok());
 }
 
+struct Leader(World);
+
+impl Forwarder for Leader {
+    fn forward<'a>(&'a self, _: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a> {
+        Box::pin(async { Ok(self.0.send(request).await) })
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_follower_knows_which_managers_the_leader_reaches() {
-    struct Leader(World);
-    impl Forwarder for Leader {
-        fn forward<'a>(&'a self, _: &'a RemoteManager, request: Request<Body>) -> ForwardFuture<'a> {
-            Box::pin(async { Ok(self.0.send(request).await) })
-        }
-    }
     let leader = World::new();
     for number in [2, 3] {
         leader.put(Object::Node(Arc::new(node(number, &format!("m{number}"), Role::Manager)))).await;
@@ -218,6 +221,35 @@ async fn a_follower_knows_which_managers_the_leader_reaches() {
     assert_eq!(field(&follower.get("/swarm/summaries/nodes").await.1["Rows"], "/State"), ["ready", "ready", "unreachable"]);
     let (_, problems) = follower.get("/swarm/summaries/problems").await;
     assert_eq!(field(&problems["Rows"], "/Advice"), ["Start or demote the managers at 10.0.0.3:2377 (m3)."]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_lists_the_problems_that_only_the_leader_observes() {
+    let leader = World::new();
+    let web = with(spec("web"), "/Labels", json!({"swarm.autoscale": "max=3,cpu=1"}));
+    assert_eq!(leader.post("/services/create", &web).await.0, StatusCode::CREATED);
+    let state = leader.store.state();
+    let web = state.service_named("web").unwrap();
+    let status = AutoscaleStatus { obstacle: Some(Obstacle::Quota), message: "the quota is used up".to_owned(), ..Default::default() };
+    let context = leader.context.clone();
+    context.autoscaling.replace([(web.id, (web.spec_version, status))].into());
+    context.controller_failures.send_replace([("planner", (tokio::time::Instant::now(), "the disk is full".to_owned()))].into());
+    tokio::time::advance(Duration::from_secs(31)).await;
+    let list = async |world: &World| {
+        let (_, problems) = world.get("/swarm/summaries/problems").await;
+        let rows = problems["Rows"].as_array().unwrap().iter().filter(|row| row["Check"] == "autoscale" || row["Check"] == "controller");
+        Vec::from_iter(rows.map(|row| ["Key", "Severity", "Title", "Cause"].map(|field| row[field].clone())))
+    };
+    let of_leader = list(&leader).await;
+    assert_eq!(of_leader.len(), 2, "{of_leader:?}");
+    let follower = World::with(leader.store.state(), Arc::new(Leader(leader)));
+    follower.leadership.send_replace(Leadership::Other(RemoteManager { node_id: node_id(2), addr: String::new() }));
+    assert_eq!(list(&follower).await, of_leader);
+
+    context.autoscaling.replace(Default::default());
+    context.controller_failures.send_replace(Default::default());
+    tokio::time::advance(Duration::from_secs(3)).await;
+    assert!(list(&follower).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
