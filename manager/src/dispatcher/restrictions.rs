@@ -5,7 +5,7 @@ use swarm_protocol::restriction::{Restriction, is_guest_name};
 use swarm_state::{Object, State, Task};
 use swarm_types::{
     Labels, MountType, NetworkId,
-    access::{GrantKind, Grants, StackPolicy, stack_of},
+    access::{GrantKind, Grants, stack_of},
 };
 
 pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restriction>> {
@@ -20,9 +20,9 @@ pub(super) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restric
     }))
 }
 
-pub(super) fn restricting_policy(object: Option<&Object>) -> Option<&StackPolicy> {
+pub(super) fn restricted_stack(object: Option<&Object>) -> Option<&str> {
     match object? {
-        Object::StackPolicy(policy) if policy.restricted => Some(policy),
+        Object::StackPolicy(policy) if policy.restricted => Some(policy.name.as_str()),
         _ => None,
     }
 }

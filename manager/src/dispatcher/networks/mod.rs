@@ -6,7 +6,7 @@ pub(super) mod journal;
 pub(super) mod proxy_table;
 mod task_aliases;
 
-use super::restrictions::{guest_stack, resolvable_names, restricting_policy};
+use super::restrictions::{guest_stack, resolvable_names, restricted_stack};
 use crate::store::Committed;
 use proxy_table::PROXY_NETWORK;
 use std::{
@@ -124,10 +124,6 @@ impl ChangedRows {
         let endpoints = self.endpoints.iter().map(|(network, _)| *network);
         endpoints.chain(self.services.iter().map(|(network, _)| *network)).chain(self.networks.iter().copied()).collect()
     }
-}
-
-fn restricted_stack(object: Option<&Object>) -> Option<&str> {
-    restricting_policy(object).map(|policy| policy.name.as_str())
 }
 
 fn changes_stack(event: &Event) -> bool {
