@@ -5,7 +5,7 @@ use crate::color;
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors};
-use crate::render::list::{FORMAT_HELP, ago, capitalized, choose_format, print_rows};
+use crate::render::list::{ListFormatArgs, ago, capitalized, choose_format, print_rows};
 use anstyle::Style;
 use std::time::SystemTime;
 use swarm_client::paths;
@@ -20,17 +20,9 @@ const FORMATS: Formats = Formats {
     quiet: "{{.Revision}}",
 };
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct HistoryArgs {
-    #[arg(long, value_name = "string", help = FORMAT_HELP)]
-    format: Option<String>,
-    #[arg(hide = true)]
-    names: Vec<String>,
-}
-
 /// `kind` is `stack` or `service`.
-pub(crate) async fn history(kind: &str, args: &HistoryArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let name = invocation.one_arg(&args.names)?;
+pub(crate) async fn history(kind: &str, args: &ListFormatArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+    let name = invocation.one_arg(&args.args)?;
     let path = if kind == "stack" { paths::list_stack_revisions(name) } else { paths::list_service_revisions(name) };
     let revisions: Vec<Revision> = cli.api.get(&path).await?;
     let now = Timestamp::from_system(SystemTime::now());

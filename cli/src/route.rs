@@ -4,7 +4,7 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::CliResult;
 use crate::output::{print, warn};
-use crate::render::list::{FORMAT_HELP, choose_format, print_rows};
+use crate::render::list::{ListFormatArgs, choose_format, print_rows};
 use std::collections::BTreeSet;
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row};
@@ -22,22 +22,14 @@ const PROXY_IS_OFF: &str = "The proxy is off. Turn it on with 'swarm update --pr
 pub(crate) enum RouteCommand {
     /// List routes with their tasks, certificates and problems
     #[command(override_usage = "[OPTIONS]", alias = "list")]
-    Ls(LsArgs),
+    Ls(ListFormatArgs),
     /// Print the root certificate of the cluster's CA for routes
     #[command(override_usage = "")]
     Ca(PositionalArgs),
 }
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct LsArgs {
-    #[arg(long, value_name = "string", help = FORMAT_HELP)]
-    format: Option<String>,
-    #[arg(hide = true)]
-    args: Vec<String>,
-}
-
 pub(crate) async fn run(command: RouteCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
-    let (RouteCommand::Ls(LsArgs { args, .. }) | RouteCommand::Ca(PositionalArgs { args })) = &command;
+    let (RouteCommand::Ls(ListFormatArgs { args, .. }) | RouteCommand::Ca(PositionalArgs { args })) = &command;
     invocation.no_args(args)?;
     let list: Option<RouteList> = cli.api.find(paths::LIST_ROUTES).await?;
     let list = list.ok_or("This daemon is not swarm-agent. Point --host or DOCKER_HOST at the socket of the agent.")?;

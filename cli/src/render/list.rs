@@ -24,6 +24,14 @@ pub(crate) struct ListArgs {
     pub(crate) args: Vec<String>,
 }
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct ListFormatArgs {
+    #[arg(long, value_name = "string", help = FORMAT_HELP)]
+    pub(crate) format: Option<String>,
+    #[arg(hide = true)]
+    pub(crate) args: Vec<String>,
+}
+
 /// Help for `--format` of list commands.
 pub(crate) const FORMAT_HELP: &str = "Format output using a custom template:
 'table':            Print output in table format with column headers (default)

@@ -29,9 +29,9 @@ use crate::command_line::{Invocation, PositionalArgs, values};
 use crate::error::CliResult;
 use crate::query::escape;
 use crate::render::inspect::InspectArgs;
-use crate::render::list::ListArgs;
+use crate::render::list::{ListArgs, ListFormatArgs};
 use crate::render::task_table::PsArgs;
-use crate::revisions::{self, HistoryArgs};
+use crate::revisions;
 use flags::{CreateFlags, DetachFlag, UpdateFlags, WaitFlags};
 use swarm_client::paths;
 
@@ -90,7 +90,7 @@ pub(crate) enum ServiceCommand {
     Rollback(RollbackArgs),
     /// List the last revisions of a service
     #[command(override_usage = "[OPTIONS] SERVICE")]
-    History(HistoryArgs),
+    History(ListFormatArgs),
     /// Compare two revisions of a service
     #[command(override_usage = "SERVICE [FROM [TO]]")]
     Diff(PositionalArgs),

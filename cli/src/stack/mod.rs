@@ -23,9 +23,9 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::query::{Filters, with_stack_filter};
 use crate::render::inspect::{InspectArgs, print_objects};
-use crate::render::list::ListArgs;
+use crate::render::list::{ListArgs, ListFormatArgs};
 use crate::render::task_table::{PsArgs, TaskFlags, print_tasks};
-use crate::revisions::{self, HistoryArgs};
+use crate::revisions;
 use crate::service;
 use deploy::{DeployArgs, RollbackArgs};
 use files::FileFlags;
@@ -56,7 +56,7 @@ pub(crate) enum StackCommand {
     Plan(PlanArgs),
     /// List the revisions of a stack
     #[command(override_usage = "[OPTIONS] STACK")]
-    History(HistoryArgs),
+    History(ListFormatArgs),
     /// Compare two revisions of a stack, by default the last two
     #[command(override_usage = "STACK [FROM [TO]]")]
     Diff(PositionalArgs),
