@@ -1,6 +1,8 @@
 //! Reads an archive in the POSIX or GNU format. Long runs of zeros become holes.
+//!
+//! Invariant: each record of an extended header is applied, is listed in `IGNORED_KEYS`, or fails the import.
 
-use super::{BLOCK_BYTES, padding_after, pax};
+use super::{BLOCK_BYTES, acl, padding_after, pax};
 use crate::{
     error::{Result, VolumeError, refused},
     messages::CHUNK_BYTES,
@@ -17,6 +19,11 @@ use tar::{EntryType, Header};
 
 /// For all extended headers of one entry. An archive with more is refused.
 const EXTENSION_BYTES_MAX: u64 = 1 << 20;
+/// These records affect no contents and no permissions, or a move omits them too.
+const IGNORED_KEYS: &str = "atime ctime uname gname comment charset hdrcharset GNU.volume.label RHT.security.selinux \
+    LIBARCHIVE.creationtime LIBARCHIVE.symlinktype SCHILY.fflags SCHILY.dev SCHILY.ino SCHILY.nlink SCHILY.archtype SCHILY.release";
+const SPARSE_REFUSAL: &str = "sparse entries are not supported; create the archive without --sparse, or with bsdtar --no-read-sparse";
+const INCREMENTAL_REFUSAL: &str = "incremental archives are not supported";
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
 /// Reads `input` to its end.
@@ -42,8 +49,11 @@ pub(crate) fn read_archive(input: &mut impl Read, tree: &TreeBuilder<'_>) -> Res
             EntryType::XHeader => records.extend(pax::decode(&data).ok_or_else(malformed)?),
             EntryType::GNULongName => records.extend(text_record("path")),
             EntryType::GNULongLink => records.extend(text_record("linkpath")),
-            // A global header holds a comment, such as the commit of `git archive`.
-            _ => {}
+            _ => {
+                if let Some(key) = pax::decode(&data).ok_or_else(malformed)?.keys().find(|key| !is_ignored(key)) {
+                    return Err(refused(format!("the record {key:?} is not supported in a global header of the archive")));
+                }
+            }
         }
     }
     let mut rest = read_bytes(input, BLOCK_BYTES)?;
@@ -70,22 +80,51 @@ fn read_header(input: &mut impl Read) -> Result<Option<Header>> {
 fn add_entry(input: &mut impl Read, tree: &TreeBuilder<'_>, header: &Header, records: &pax::Records) -> Result {
     let path = records.get("path").cloned().unwrap_or_else(|| header.path_bytes().into_owned());
     let link = records.get("linkpath").cloned().unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
-    if header.entry_type().is_gnu_sparse() || records.keys().any(|key| key.starts_with("GNU.sparse.")) {
-        return Err(refused("sparse entries are not supported; create the archive without --sparse").at(&path));
-    }
-    let device = || Result::Ok(rustix::fs::makedev(header.device_major()?.unwrap_or(0), header.device_minor()?.unwrap_or(0)));
+    records
+        .keys()
+        .try_for_each(|key| check_record(key, records))
+        .map_err(|error| error.at(records.get("GNU.sparse.name").unwrap_or(&path)))?;
+    let device = || parse_device(header, records).ok_or_else(malformed);
     let kind = match header.entry_type() {
         EntryType::Link => return tree.add_hard_link(&path, &link),
+        // The V7 format has no type for a directory.
+        EntryType::Regular if path.ends_with(b"/") => Kind::Directory,
         EntryType::Regular | EntryType::Continuous => Kind::File,
         EntryType::Directory => Kind::Directory,
         EntryType::Symlink => Kind::Symlink(link.into()),
         EntryType::Fifo => Kind::Fifo,
         EntryType::Char => Kind::CharacterDevice(device()?),
         EntryType::Block => Kind::BlockDevice(device()?),
-        _ => return Err(refused("the type of the entry is not supported").at(&path)),
+        EntryType::GNUSparse => return Err(refused(SPARSE_REFUSAL).at(&path)),
+        other if other.as_byte() == b'D' => return Err(refused(INCREMENTAL_REFUSAL)),
+        other => return Err(refused(format!("the entry type {:?} is not supported", char::from(other.as_byte()))).at(&path)),
     };
-    let (attributes, bytes) = parse_fields(header, records).ok_or_else(malformed)?;
+    let (mut attributes, bytes) = parse_fields(header, records).ok_or_else(malformed)?;
+    acl::add_acls(records, &mut attributes).map_err(|error| error.at(&path))?;
     tree.add(&Entry { path: path.into(), kind, attributes }, |path| write_file(input, path, bytes))
+}
+
+fn is_ignored(key: &str) -> bool {
+    IGNORED_KEYS.split(' ').any(|ignored| ignored == key)
+}
+
+fn check_record(key: &str, records: &pax::Records) -> Result {
+    let has_xattr = |name| records.contains_key(&format!("{}{name}", pax::XATTR_PREFIX));
+    match key {
+        "path" | "linkpath" | "size" | "uid" | "gid" | "mtime" | "SCHILY.devmajor" | "SCHILY.devminor" => Ok(()),
+        acl::ACCESS_KEY | acl::DEFAULT_KEY => Ok(()),
+        _ if key.starts_with(pax::XATTR_PREFIX) || is_ignored(key) => Ok(()),
+        _ if key.strip_prefix(pax::LIBARCHIVE_XATTR_PREFIX).is_some_and(has_xattr) => Ok(()),
+        "SCHILY.acl.ace" => Err(refused("NFSv4 ACLs are not supported; create the archive with --no-acls")),
+        "GNU.dumpdir" => Err(refused(INCREMENTAL_REFUSAL)),
+        _ if key.starts_with("GNU.sparse.") => Err(refused(SPARSE_REFUSAL)),
+        _ => Err(refused(format!("the record {key:?} is not supported; extract the archive, and pack it with GNU tar --xattrs"))),
+    }
+}
+
+fn parse_device(header: &Header, records: &pax::Records) -> Option<u64> {
+    let number = |key, field: std::io::Result<Option<u32>>| records.get(key).map_or(field.ok().flatten(), |text| pax::parse_number(text));
+    Some(rustix::fs::makedev(number("SCHILY.devmajor", header.device_major())?, number("SCHILY.devminor", header.device_minor())?))
 }
 
 /// Also returns the size.
@@ -98,7 +137,7 @@ fn parse_fields(header: &Header, records: &pax::Records) -> Option<(Attributes, 
         mode: header.mode().ok()?,
         accessed: modified,
         modified,
-        xattrs: records.iter().filter_map(|(key, value)| Some((pax::xattr_name(key)?.into(), value.clone().into()))).collect(),
+        xattrs: records.iter().filter_map(|(key, value)| Some((pax::xattr_name(key, records)?.into(), value.clone().into()))).collect(),
     };
     Some((attributes, number("size", header.entry_size())?))
 }

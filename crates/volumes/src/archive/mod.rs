@@ -3,6 +3,7 @@
 //! The `tar` crate supplies only the headers. Its reader accepts an archive without an end, buffers extended headers of any size, and
 //! rejects a value with a line feed, which an ACL may have.
 
+mod acl;
 mod export;
 mod import;
 mod pax;

@@ -3,7 +3,9 @@
 use crate::tree::Time;
 use std::{collections::BTreeMap, str::FromStr};
 
-const XATTR_PREFIX: &str = "SCHILY.xattr.";
+pub(super) const XATTR_PREFIX: &str = "SCHILY.xattr.";
+/// bsdtar repeats each attribute under this prefix.
+pub(super) const LIBARCHIVE_XATTR_PREFIX: &str = "LIBARCHIVE.xattr.";
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 pub(super) type Records = BTreeMap<String, Vec<u8>>;
@@ -51,6 +53,11 @@ pub(super) fn xattr_key(name: &[u8]) -> Option<String> {
     Some(format!("{XATTR_PREFIX}{}", str::from_utf8(name).ok()?.replace('%', "%25").replace('=', "%3D")))
 }
 
-pub(super) fn xattr_name(key: &str) -> Option<Vec<u8>> {
-    Some(key.strip_prefix(XATTR_PREFIX)?.replace("%3D", "=").replace("%25", "%").into_bytes())
+/// bsdtar escapes more characters than GNU tar.
+pub(super) fn xattr_name(key: &str, records: &Records) -> Option<Vec<u8>> {
+    let name = key.strip_prefix(XATTR_PREFIX)?;
+    Some(match records.contains_key(&format!("{LIBARCHIVE_XATTR_PREFIX}{name}")) {
+        true => percent_encoding::percent_decode_str(name).collect(),
+        false => name.replace("%3D", "=").replace("%25", "%").into_bytes(),
+    })
 }

@@ -84,3 +84,87 @@ fn an_import_is_unfinished_until_its_files_are_installed() {
     });
     assert_eq!((imported, observed), (Ok(()), vec![true, false]));
 }
+
+/// Has the entries `user::rwx`, `user:UID:rwx`, `group::--x`, `group:54322:r--`, `mask::rw-` and `other::---`.
+fn acl_with_user(uid: u32) -> Vec<u8> {
+    let words = [2, 0x7_0001, !0, 0x7_0002, uid, 0x1_0004, !0, 0x4_0008, 54322, 0x6_0010, !0, 0x20, !0];
+    words.into_iter().flat_map(u32::to_le_bytes).collect()
+}
+
+fn read_xattr(node: &Node, file: &str, name: &str) -> Option<Vec<u8>> {
+    let mut value = [0_u8; 64];
+    rustix::fs::getxattr(node.data().join(file), name, &mut value[..]).ok().map(|length| value[..length].to_vec())
+}
+
+/// Has one entry of the regular type.
+fn archive_with_records(path: &str, records: &[(&str, &str)]) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    builder.append_pax_extensions(records.iter().map(|(key, value)| (*key, value.as_bytes()))).unwrap();
+    let mut header = tar::Header::new_ustar();
+    header.set_metadata(&tempfile::tempfile().unwrap().metadata().unwrap());
+    header.set_mode(0o710);
+    builder.append_data(&mut header, path, std::io::empty()).unwrap();
+    builder.into_inner().unwrap()
+}
+
+#[test]
+fn the_acls_of_gnu_tar_are_imported_unless_an_id_is_missing() {
+    let [access, default] = ["system.posix_acl_access", "system.posix_acl_default"];
+    for (uid, script) in [(54321, "tar -c --acls ."), (0, "tar -c --acls --xattrs .")] {
+        let source = Node::with_files("mkdir -m 2755 dir; touch file dir/plain; touch -d @5 . * dir/*");
+        let acls = [("file", access), ("dir", access), ("dir", default), (".", default)];
+        for (file, name) in acls {
+            rustix::fs::setxattr(source.data().join(file), name, &acl_with_user(uid), rustix::fs::XattrFlags::empty()).unwrap();
+        }
+        let target = Node::new();
+        import(&target, &source.shell(script)).unwrap();
+        assert_eq!(target.files(), source.files());
+        assert_eq!(acls.map(|(file, name)| read_xattr(&target, file, name)), acls.map(|_| Some(acl_with_user(uid))));
+        assert_eq!(read_xattr(&target, "dir/plain", access), None);
+        if uid == 0 {
+            assert_refused(import(&Node::new(), &source.shell("tar -c --acls file")), "/file: the ACL names the user \"root\" without");
+        }
+    }
+}
+
+#[test]
+fn the_records_of_bsdtar_are_imported() {
+    let records = [
+        ("SCHILY.acl.access", "user::rwx,group::--x,other::---,user:root:rwx:70,group:54322:r--,mask::rw-"),
+        ("LIBARCHIVE.xattr.user.a%20%C3%A9", "MTI"),
+        ("SCHILY.xattr.user.a%20%C3%A9", "12"),
+        ("SCHILY.fflags", "nodump"),
+    ];
+    let node = Node::new();
+    import(&node, &archive_with_records("dir/", &records)).unwrap();
+    assert!(node.data().join("dir").is_dir());
+    assert_eq!(read_xattr(&node, "dir", "system.posix_acl_access"), Some(acl_with_user(70)));
+    assert_eq!(read_xattr(&node, "dir", "user.a é").unwrap(), b"12");
+}
+
+#[test]
+fn metadata_that_an_import_cannot_apply_is_refused() {
+    let source = Node::with_files("truncate -s 1M a");
+    let target = Node::new();
+    for (options, reason) in [
+        ("-H gnu --sparse", "/a: sparse"),
+        ("-H posix --sparse", "/a: sparse"),
+        ("-H gnu --incremental", "incremental"),
+        ("-H posix --incremental", "incremental"),
+        ("-H posix --pax-option uid=7", "global header"),
+    ] {
+        assert_refused(import(&target, &source.shell(&format!("tar -c {options} ."))), reason);
+    }
+    for (record, reason) in [
+        (("SCHILY.acl.ace", "owner@:rwx::allow"), "NFSv4"),
+        (("SCHILY.acl.access", "user::all"), "is invalid"),
+        (("SCHILY.acl.access", "user:7:r--,user:7:rwx"), "is invalid"),
+        (("SCHILY.acl.access", "user:7:r--"), "could not set"),
+        (("LIBARCHIVE.xattr.user.a", "MTI"), "LIBARCHIVE.xattr.user.a"),
+        (("MSWINDOWS.rawsd", "AQ"), "MSWINDOWS.rawsd"),
+    ] {
+        assert_refused(import(&target, &archive_with_records("a", &[record])), reason);
+    }
+    assert!(target.names().is_empty());
+    import(&target, &source.shell("tar -c -H posix --label backup --pax-option comment=text .")).unwrap();
+}
