@@ -1,4 +1,5 @@
 //! Measures how long `volume move` stops a task, beside a container that is stopped, copied with `tar` and started.
+//! Also measures the bytes of a move back to the kept copy.
 
 use crate::benchmark::{Benchmark, Options, median, millis};
 use crate::report::Measurement;
@@ -18,6 +19,11 @@ change() { for n in $(seq 10); do dd if=/dev/urandom of=/data/$n bs=1000000 coun
 trap 'note; change; exit' TERM
 note
 while :; do sleep 2 & wait; change; done"#;
+/// Rewrites a random hundredth of the pages of 8 KiB in a file.
+const CHANGE_PAGES: &str = "import os, random, sys
+file = os.open(sys.argv[1], os.O_WRONLY)
+pages = os.fstat(file).st_size // 8192
+for page in random.Random(1).sample(range(pages), pages // 100): os.pwrite(file, os.urandom(8192), page * 8192)";
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let (rounds, files) = if options.quick { (1, 200) } else { (3, 1000) };
@@ -30,20 +36,57 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let (moved, copied): (Vec<_>, Vec<_>) = (0..rounds).map(measure).collect::<Result<_>>()?;
     let moved = median(&moved);
     let copied = median(&copied);
-    Ok(vec![Measurement {
+    let downtime = Measurement {
         label: format!("downtime with {files} files of 1 MB, of which ten change"),
         ours: format!("{}; stop, `tar` and start {}", millis(moved), millis(copied)),
         target: "≤ 0.25 × with 1,000 files".to_owned(),
         reached: (!options.quick).then_some(moved <= copied / 4),
         ..Measurement::default()
-    }])
+    };
+    Ok(vec![downtime, measure_move_back(&cluster, if options.quick { 100 } else { 500 })?])
+}
+
+/// The task holds its file open for writing, as a database does. So each pass compares all of it.
+fn measure_move_back(cluster: &Cluster, megabytes: u32) -> Result<Measurement> {
+    let name = "returned";
+    let table = |host| format!("{}/table", data_dir(cluster, host, name));
+    cluster.host(SOURCE).docker(&["volume", "create", name])?.ok()?;
+    shell(cluster, SOURCE, &format!("head -c {megabytes}MB /dev/urandom >'{}'", table(SOURCE)))?;
+    start_service(cluster, name, "exec 3>>/data/table; trap exit TERM; sleep 9999 & wait")?;
+    let count_move = |host: u8| -> Result<f64> {
+        let before = read_wire_bytes(cluster, host)?;
+        cluster.swarm(1, &["volume", "move", name, cluster.host(host).hostname()])?.ok()?;
+        cluster.wait_running(name, 1, TIMEOUT)?;
+        Ok((read_wire_bytes(cluster, host)? - before) as f64 / 1e6)
+    };
+    let first = count_move(TARGET)?;
+    shell(cluster, TARGET, &format!("python3 -c '{CHANGE_PAGES}' '{}'", table(TARGET)))?;
+    let back = count_move(SOURCE)?;
+    let checksum = |host| shell(cluster, host, &format!("cksum <'{}'", table(host)));
+    ensure!(checksum(SOURCE)? == checksum(TARGET)?, "the copies differ");
+    Ok(Measurement {
+        label: format!("bytes of a move back of {megabytes} MB, with 1 % changed in scattered pages of 8 KiB"),
+        ours: format!("{back:.1} MB; the first move {first:.1} MB"),
+        target: "≤ 0.05 ×".to_owned(),
+        reached: Some(back <= first * 0.05),
+        ..Measurement::default()
+    })
+}
+
+/// Counts both directions of the host's interface.
+fn read_wire_bytes(cluster: &Cluster, host: u8) -> Result<u64> {
+    Ok(shell(cluster, host, "set -- $(sed -n 's/^ *eth0://p' /proc/net/dev); echo $(($1 + $9))")?.trim().parse()?)
+}
+
+fn start_service(cluster: &Cluster, name: &str, program: &str) -> Result<()> {
+    let create = format!("service create -d --name {name} --label swarm.volume.sticky=true --mount src={name},dst=/data {BUSYBOX} sh -c");
+    cluster.swarm(1, &Vec::from_iter(create.split(' ').chain([program])))?.ok()?;
+    cluster.wait_running(name, 1, TIMEOUT).map(drop)
 }
 
 fn time_move(cluster: &Cluster, name: &str, files: u32) -> Result<Duration> {
     fill_volume(cluster, name, files)?;
-    let create = format!("service create -d --name {name} --label swarm.volume.sticky=true --mount src={name},dst=/data {BUSYBOX} sh -c");
-    cluster.swarm(1, &Vec::from_iter(create.split(' ').chain([PROGRAM])))?.ok()?;
-    cluster.wait_running(name, 1, TIMEOUT)?;
+    start_service(cluster, name, PROGRAM)?;
     wait_for_times(cluster, SOURCE, name, 1)?;
     cluster.swarm(1, &["volume", "move", "--detach", name, cluster.host(TARGET).hostname()])?.ok()?;
     let downtime = read_downtime(cluster, name)?;

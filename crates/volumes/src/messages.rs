@@ -16,7 +16,7 @@ use std::{
 pub const STREAM_PATH: &str = "/swarm/volume-stream";
 /// A longer message ends the stream.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// The unit in which files are compared and sent.
+/// The largest unit in which files are compared and sent.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
 pub type Labels = BTreeMap<String, String>;
@@ -122,6 +122,9 @@ pub struct FileVersion {
     pub(crate) bytes: u64,
     /// Covers the size and the times.
     pub(crate) stamp: Digest,
+    /// Of all contents, for a small file with a reliable stamp in a move back. It saves the round trip of a comparison.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<Digest>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

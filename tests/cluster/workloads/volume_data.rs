@@ -33,7 +33,8 @@ pub(super) fn postgres_keeps_every_committed_row(cluster: &Cluster) -> Result<()
     expect_all_rows(cluster, second)?;
     expect_copies(&stack, "ledger_data", &[&format!("{first_name}::kept copy"), &format!("{second_name}:ledger_db:")])?;
 
-    // The slow link keeps the move back in its first pass.
+    // The slow link keeps the move back in its first pass. That pass sends only what the kept copy lacks.
+    query(cluster, "create table if not exists ballast as select gen_random_uuid() from generate_series(1, 200000)")?;
     cluster.host(second).sh("tc qdisc add dev eth0 root tbf rate 4mbit burst 64kb latency 50ms")?.ok()?;
     let killed = kill_target_during_move(cluster, &stack, first);
     cluster.host(second).sh("tc qdisc del dev eth0 root")?.ok()?;

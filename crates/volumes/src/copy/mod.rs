@@ -8,10 +8,13 @@
 
 mod receiver;
 mod sender;
+mod staged_file;
 mod stamp;
 
 pub(crate) use receiver::receive_files;
 pub(crate) use sender::send_files;
 
-/// The blocks of one comparison. The source holds them in memory.
+/// The ranges of one comparison. The target refuses more.
 const WINDOW_BLOCKS: usize = 128;
+/// A larger file has no digest in its `FileVersion`, because the source computes that in each pass before the final one.
+const SMALL_FILE_BYTES_MAX: u64 = 256 << 10;

@@ -1,24 +1,23 @@
 //! The target of a pass.
 
-use super::{WINDOW_BLOCKS, stamp};
+use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, staged_file::StagedFile, stamp};
 use crate::{
     error::{Result, VolumeError, refused},
-    messages::{CHUNK_BYTES, Channel, CopyMessage, FileVersion, StagedState},
-    tree::{Digest, Entry, TreeBuilder, digest, read_padded, require_space, short_hex},
+    messages::{Channel, CopyMessage, FileVersion, StagedState},
+    tree::{Entry, Inode, TreeBuilder, digest, read_padded, require_space, short_hex},
 };
 use rustix::fs::FallocateFlags;
 use std::{
     collections::HashSet,
     fs::{self, File},
-    ops::Range,
     os::unix::fs::{FileExt as _, symlink},
     path::{Path, PathBuf},
 };
 use swarm_files::{ignore_not_found, remove_if_exists};
 
 /// Stores the files below `staging`. The final pass has a `tree`, and leaves them only there. The caller syncs.
-pub(crate) fn receive_files(channel: &mut dyn Channel, staging: &Path, tree: Option<&TreeBuilder<'_>>) -> Result {
-    let store = FileStore { contents: staging.join("contents"), stamps: staging.join("stamps"), boot_id: stamp::boot_id()? };
+pub(crate) fn receive_files(channel: &mut dyn Channel, staging: &Path, kept_copy: Option<Inode>, tree: Option<&TreeBuilder<'_>>) -> Result {
+    let store = FileStore { contents: staging.join("contents"), stamps: staging.join("stamps"), boot_id: stamp::boot_id()?, kept_copy };
     fs::create_dir_all(&store.contents)?;
     fs::create_dir_all(&store.stamps)?;
     loop {
@@ -36,18 +35,22 @@ struct FileStore {
     /// Has a symbolic link for each verified file, whose target is the stamp. A link is written atomically and takes no block.
     stamps: PathBuf,
     boot_id: String,
+    /// The directory of the volume that this move replaces. The store only reads it.
+    kept_copy: Option<Inode>,
 }
 
 impl FileStore {
     fn receive_batch(&self, channel: &mut dyn Channel, entries: &[(Entry, Option<FileVersion>)], tree: Option<&TreeBuilder<'_>>) -> Result {
         let files = entries.iter().filter_map(|(entry, version)| Some((entry, version.as_ref()?)));
         let mut names = HashSet::new();
-        let states =
-            files.clone().map(|(_, file)| if names.insert(name_of(file)) { self.state_of(file) } else { Ok(StagedState::Current) });
+        let states = files.clone().map(|(entry, version)| match names.insert(name_of(version)) {
+            true => self.prepare_file(&entry.path, version).map_err(|error| error.at(&entry.path)),
+            false => Ok(StagedState::Current),
+        });
         let states = states.collect::<Result<Vec<_>>>()?;
         channel.send_copy(CopyMessage::States(states.clone()))?;
         for ((entry, version), _) in files.zip(states).filter(|(_, state)| *state != StagedState::Current) {
-            self.receive_file(channel, version).map_err(|error| error.at(&entry.path))?;
+            self.receive_file(channel, &entry.path, version).map_err(|error| error.at(&entry.path))?;
         }
         let Some(tree) = tree else { return Ok(()) };
         entries.iter().try_for_each(|(entry, version)| {
@@ -56,6 +59,23 @@ impl FileStore {
                 Ok(fs::hard_link(self.contents.join(name), path)?)
             })
         })
+    }
+
+    /// Completes a small file at once if the kept copy has its contents.
+    fn prepare_file(&self, path: &[u8], version: &FileVersion) -> Result<StagedState> {
+        let state = self.state_of(version)?;
+        if state != StagedState::Absent {
+            return Ok(state);
+        }
+        let Some(kept_file) = self.open_kept_file(path) else { return Ok(state) };
+        if version.digest.is_some() && version.bytes <= SMALL_FILE_BYTES_MAX {
+            let mut staged = self.open_staged_file(version, Some(kept_file))?;
+            staged.seed_range(0..version.bytes)?;
+            if Some(digest(&read_padded(&staged.file, &(0..version.bytes))?)) == version.digest {
+                return self.write_stamp(version).map(|()| StagedState::Current);
+            }
+        }
+        Ok(StagedState::Unverified)
     }
 
     fn state_of(&self, version: &FileVersion) -> Result<StagedState> {
@@ -69,40 +89,48 @@ impl FileStore {
         short_hex(&[self.boot_id.as_bytes(), &version.stamp[..]].concat()).into()
     }
 
-    fn receive_file(&self, channel: &mut dyn Channel, version: &FileVersion) -> Result {
+    fn write_stamp(&self, version: &FileVersion) -> Result {
+        Ok(symlink(self.stamp_of(version), self.stamps.join(name_of(version)))?)
+    }
+
+    fn open_kept_file(&self, path: &[u8]) -> Option<File> {
+        self.kept_copy.as_ref()?.open_descendant(path)
+    }
+
+    /// Removes the stamp first, so that the file is unverified after a crash.
+    fn open_staged_file(&self, version: &FileVersion, kept_file: Option<File>) -> Result<StagedFile> {
         require_space(&self.contents)?;
-        let stamp_path = self.stamps.join(name_of(version));
-        remove_if_exists(&stamp_path)?;
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(self.contents.join(name_of(version)))?;
-        file.set_len(version.bytes)?;
-        let read_digest = |range: &Range<u64>| -> Result<Digest> {
-            if range.is_empty() || range.end > version.bytes || range.end - range.start > CHUNK_BYTES as u64 {
-                return Err(VolumeError::unexpected_message());
-            }
-            Ok(digest(&read_padded(&file, range)?))
-        };
+        remove_if_exists(&self.stamps.join(name_of(version)))?;
+        StagedFile::open(self.contents.join(name_of(version)), version.bytes, kept_file)
+    }
+
+    fn receive_file(&self, channel: &mut dyn Channel, path: &[u8], version: &FileVersion) -> Result {
+        let mut staged = self.open_staged_file(version, self.open_kept_file(path))?;
         loop {
             match channel.receive_copy()? {
                 CopyMessage::Compare(window) if window.len() <= WINDOW_BLOCKS => {
-                    channel.send_copy(CopyMessage::Digests(window.iter().map(read_digest).collect::<Result<_>>()?))?;
+                    channel.send_copy(CopyMessage::Digests(staged.read_digests(&window)?))?;
                 }
                 CopyMessage::Block { offset, data, digest } => {
                     require_space(&self.contents)?;
-                    file.write_all_at(&data, offset)?;
-                    if read_digest(&(offset..offset.saturating_add(data.len() as u64)))? != digest {
+                    staged.file.write_all_at(&data, offset)?;
+                    let range = offset..offset.saturating_add(data.len() as u64);
+                    if staged.read_digests(&[range])? != [digest] {
                         return Err(refused("the copy differs from the source"));
                     }
                 }
                 CopyMessage::Hole(hole) if !hole.is_empty() => {
                     rustix::fs::fallocate(
-                        &file,
+                        &staged.file,
                         FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
                         hole.start,
                         hole.end - hole.start,
                     )?;
                 }
-                CopyMessage::EndOfFile { is_stamp_reliable: true } => return Ok(symlink(self.stamp_of(version), stamp_path)?),
-                CopyMessage::EndOfFile { is_stamp_reliable: false } => return Ok(()),
+                CopyMessage::EndOfFile { is_stamp_reliable } => {
+                    staged.file.set_len(version.bytes)?;
+                    return if is_stamp_reliable { self.write_stamp(version) } else { Ok(()) };
+                }
                 _ => return Err(VolumeError::unexpected_message()),
             }
         }

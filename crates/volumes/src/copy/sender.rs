@@ -1,10 +1,10 @@
 //! The source of a pass.
 
-use super::{WINDOW_BLOCKS, stamp};
+use super::{SMALL_FILE_BYTES_MAX, WINDOW_BLOCKS, stamp};
 use crate::{
     error::{Result, VolumeError},
-    messages::{CHUNK_BYTES, Channel, CopyMessage, FileVersion, StagedState},
-    tree::{Entry, Fingerprint, Inode, digest, read_padded, walk},
+    messages::{CHUNK_BYTES, Channel, CopyMessage, FileVersion, Pass, StagedState},
+    tree::{Digest, Entry, Fingerprint, Inode, digest, read_padded, walk},
 };
 use rustix::{fs::SeekFrom, io::Errno};
 use std::{fs::File, mem::take, ops::Range, path::Path, time::SystemTime};
@@ -13,6 +13,8 @@ use std::{fs::File, mem::take, ops::Range, path::Path, time::SystemTime};
 const BATCH_ENTRIES_MAX: usize = 128;
 /// Counts paths and extended attributes, and keeps a batch below the limit of a message.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// A changed block is compared again in these units, because a database changes scattered pages.
+const PAGE_BYTES: usize = 8 << 10;
 
 #[derive(Default)]
 struct Batch {
@@ -22,15 +24,18 @@ struct Batch {
 }
 
 /// Returns the fingerprint of what it has sent. The caller sends `End`.
-pub(crate) fn send_files(channel: &mut dyn Channel, root: &Path, now: SystemTime) -> Result<Fingerprint> {
+pub(crate) fn send_files(channel: &mut dyn Channel, root: &Path, pass: &Pass, now: SystemTime) -> Result<Fingerprint> {
     let boot_id = stamp::boot_id()?;
     let mut fingerprint = Fingerprint::default();
     let mut batch = Batch::default();
     walk(root, &mut |path, inode| {
         fingerprint.add(path, inode);
         let entry = Entry::read(path, inode).map_err(|error| error.at(path))?;
-        let version = inode.metadata.is_file().then(|| stamp::version_of(&inode.metadata, &boot_id));
-        if version.is_some() {
+        let mut version = inode.metadata.is_file().then(|| stamp::version_of(&inode.metadata, &boot_id));
+        if let Some(version) = &mut version {
+            if pass.replaces_kept_copy && !pass.is_final && version.bytes <= SMALL_FILE_BYTES_MAX {
+                version.digest = read_file_digest(inode, now).map_err(|error| error.at(path))?;
+            }
             batch.files.push((path.to_vec(), inode.try_clone()?));
         }
         batch.bytes += path.len() + entry.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
@@ -42,6 +47,16 @@ pub(crate) fn send_files(channel: &mut dyn Channel, root: &Path, now: SystemTime
     })?;
     send_batch(channel, batch, now)?;
     Ok(fingerprint)
+}
+
+/// Returns `None` for a file with a hole or without a reliable stamp.
+fn read_file_digest(inode: &Inode, now: SystemTime) -> Result<Option<Digest>> {
+    let file = inode.open()?;
+    let range = 0..inode.metadata.len();
+    if !stamp::is_reliable(&file, &inode.metadata, now)? || next_extent(&file, range.clone())? != range {
+        return Ok(None);
+    }
+    Ok(Some(digest(&read_padded(&file, &range)?)))
 }
 
 fn send_batch(channel: &mut dyn Channel, batch: Batch, now: SystemTime) -> Result {
@@ -89,22 +104,36 @@ fn next_extent(file: &File, rest: Range<u64>) -> Result<Range<u64>> {
 }
 
 fn send_window(channel: &mut dyn Channel, file: &File, window: &[Range<u64>], state: StagedState) -> Result {
-    let compares = state != StagedState::Absent && !window.is_empty();
-    if compares {
-        channel.send_copy(CopyMessage::Compare(window.to_vec()))?;
+    if state == StagedState::Absent {
+        return window.iter().try_for_each(|block| send_block(channel, file, block));
     }
-    // Both nodes read at the same time.
-    let blocks = window.iter().map(|range| read_padded(file, range).map(|data| (range.start, digest(&data), data)));
-    let blocks = blocks.collect::<std::io::Result<Vec<_>>>()?;
-    let staged = match compares.then(|| channel.receive_copy()).transpose()? {
-        Some(CopyMessage::Digests(digests)) => digests,
-        Some(_) => return Err(VolumeError::unexpected_message()),
-        None => Vec::new(),
+    let split = |block: &Range<u64>| {
+        let end = block.end;
+        block.clone().step_by(PAGE_BYTES).map(move |start| start..end.min(start + PAGE_BYTES as u64))
     };
-    for (index, (offset, digest, data)) in blocks.into_iter().enumerate() {
-        if staged.get(index) != Some(&digest) {
-            channel.send_copy(CopyMessage::Block { offset, data: data.into(), digest })?;
-        }
+    let blocks = find_changed_ranges(channel, file, window)?;
+    let mut pages = Vec::from_iter(blocks.iter().flat_map(split));
+    if pages != blocks {
+        pages = find_changed_ranges(channel, file, &pages)?;
     }
-    Ok(())
+    let mut runs = pages.chunk_by(|left, right| left.end == right.start).flat_map(|run| run.chunks(CHUNK_BYTES / PAGE_BYTES));
+    runs.try_for_each(|run| send_block(channel, file, &(run[0].start..run[run.len() - 1].end)))
+}
+
+/// Takes one round trip. The digests for all pages of a window have 35 KB, which the stream buffers.
+fn find_changed_ranges(channel: &mut dyn Channel, file: &File, ranges: &[Range<u64>]) -> Result<Vec<Range<u64>>> {
+    ranges.chunks(WINDOW_BLOCKS).try_for_each(|part| channel.send_copy(CopyMessage::Compare(part.to_vec())))?;
+    let mut changed = Vec::new();
+    for part in ranges.chunks(WINDOW_BLOCKS) {
+        // Both nodes read at the same time.
+        let digests = part.iter().map(|range| Ok(digest(&read_padded(file, range)?))).collect::<Result<Vec<_>>>()?;
+        let CopyMessage::Digests(staged) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
+        changed.extend((0..part.len()).filter(|index| staged.get(*index) != digests.get(*index)).map(|index| part[index].clone()));
+    }
+    Ok(changed)
+}
+
+fn send_block(channel: &mut dyn Channel, file: &File, range: &Range<u64>) -> Result {
+    let data = read_padded(file, range)?;
+    channel.send_copy(CopyMessage::Block { offset: range.start, digest: digest(&data), data: data.into() })
 }

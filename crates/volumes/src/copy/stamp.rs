@@ -26,7 +26,7 @@ pub(super) fn boot_id() -> io::Result<String> {
 pub(super) fn version_of(metadata: &Metadata, boot_id: &str) -> FileVersion {
     let times = [metadata.ctime(), metadata.ctime_nsec(), metadata.mtime(), metadata.mtime_nsec()];
     let stamp = digest(format!("{boot_id} {} {times:?}", metadata.len()).as_bytes());
-    FileVersion { device: metadata.dev(), inode: metadata.ino(), bytes: metadata.len(), stamp }
+    FileVersion { device: metadata.dev(), inode: metadata.ino(), bytes: metadata.len(), stamp, digest: None }
 }
 
 /// The caller reads the contents afterwards.

@@ -9,7 +9,7 @@ use crate::{
     copy::{receive_files, send_files},
     error::{Result, VolumeError, refused},
     messages::{Channel, CopyMessage, Labels, Pass},
-    tree::{Fingerprint, TreeBuilder},
+    tree::{Fingerprint, Inode, TreeBuilder},
 };
 use std::{io::ErrorKind, time::SystemTime};
 
@@ -25,7 +25,7 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
         require_unchanged(&receipt)?;
     }
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
-    let fingerprint = send_files(channel, &volume.mountpoint, now)?;
+    let fingerprint = send_files(channel, &volume.mountpoint, pass, now)?;
     if pass.is_final {
         let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint };
         require_unchanged(&receipt)?;
@@ -41,12 +41,14 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
 
 pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass) -> Result {
     let CopyMessage::Begin(labels) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
-    if let Destination::Installed(volume) = check_destination(engine, pass, &labels)? {
-        return sync_volume(&volume);
-    }
+    let kept_copy = match check_destination(engine, pass, &labels)? {
+        Destination::Installed(volume) => return sync_volume(&volume),
+        Destination::Outdated(volume) => Some(Inode::root(&volume.mountpoint)?),
+        Destination::Vacant => None,
+    };
     let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
     let tree = pass.is_final.then(|| TreeBuilder::create(&staging.tree)).transpose()?;
-    let received = receive_files(channel, &staging.root, tree.as_ref());
+    let received = receive_files(channel, &staging.root, kept_copy, tree.as_ref());
     // An interrupted pass syncs too, because the next one would not learn of its write errors.
     staging.touch().and_then(|()| staging.sync()).and(received)?;
     if !pass.is_final {

@@ -1,6 +1,9 @@
 use super::*;
 use crate::messages::CopyMessage;
-use std::{net::Shutdown, os::fd::AsRawFd as _};
+use std::{
+    net::Shutdown,
+    os::{fd::AsRawFd as _, unix::fs::FileExt as _},
+};
 
 fn final_pass(attempt: u64) -> Pass {
     Pass { volume: NAME.into(), attempt, source_node: "source".into(), is_final: true, replaces_kept_copy: false }
@@ -11,7 +14,17 @@ fn warm_pass() -> Pass {
 }
 
 /// `filter` sees each message of the source, and breaks the streams by returning false.
-fn relay(source: &Node, target: &Node, pass: Pass, mut filter: impl FnMut(&mut CopyMessage) -> bool) -> Result {
+fn relay(source: &Node, target: &Node, pass: Pass, filter: impl FnMut(&mut CopyMessage) -> bool) -> Result {
+    relay_with_responses(source, target, pass, filter, |_| true)
+}
+
+fn relay_with_responses(
+    source: &Node,
+    target: &Node,
+    pass: Pass,
+    mut filter: impl FnMut(&mut CopyMessage) -> bool,
+    mut response_filter: impl FnMut(&mut CopyMessage) -> bool + Send,
+) -> Result {
     let forward = |mut from: &UnixStream, mut to: &UnixStream, filter: &mut dyn FnMut(&mut CopyMessage) -> bool| {
         while from.receive_copy().is_ok_and(|mut message| filter(&mut message) && to.send_copy(message).is_ok()) {}
         to.shutdown(Shutdown::Write).unwrap();
@@ -20,7 +33,7 @@ fn relay(source: &Node, target: &Node, pass: Pass, mut filter: impl FnMut(&mut C
     let sent = source.call(Request::Send(pass.clone()), |sender| {
         received = target.call(Request::Receive(pass), |receiver| {
             thread::scope(|scope| {
-                scope.spawn(|| forward(receiver, sender, &mut |_| true));
+                scope.spawn(|| forward(receiver, sender, &mut response_filter));
                 forward(sender, receiver, &mut filter);
             });
         });
@@ -199,5 +212,108 @@ fn an_abandoned_staging_volume_is_removed_after_a_day() {
     for (hours, count) in [(1, 2), (25, 1)] {
         target.volumes.remove_abandoned_staging(SystemTime::now() + Duration::from_secs(hours * 3600)).unwrap();
         assert_eq!(target.names().len(), count);
+    }
+}
+
+fn pass_back(is_final: bool) -> Pass {
+    Pass { is_final, replaces_kept_copy: true, ..final_pass(2) }
+}
+
+/// Returns the node that has the volume afterwards.
+fn move_away(home: &Node) -> Node {
+    let away = Node::new();
+    copy(home, &away, final_pass(1)).unwrap();
+    away
+}
+
+#[derive(Debug, Default)]
+struct Traffic {
+    /// In both directions.
+    bytes: usize,
+    comparisons: usize,
+    has_unreliable_stamp: bool,
+}
+
+/// Runs the three passes of a move, and checks both copies.
+fn move_back(away: &Node, home: &Node) -> Traffic {
+    let kept_files = home.files();
+    let traffic = Mutex::new(Traffic::default());
+    let count = |message: &mut CopyMessage| {
+        let mut traffic = traffic.lock().unwrap();
+        // The length and the tag of `Message::Copy` take ten bytes.
+        traffic.bytes += 10 + rmp_serde::to_vec_named(message).unwrap().len();
+        traffic.comparisons += usize::from(matches!(message, CopyMessage::Compare(_)));
+        traffic.has_unreliable_stamp |= matches!(message, CopyMessage::EndOfFile { is_stamp_reliable: false });
+        true
+    };
+    for is_final in [false, false, true] {
+        assert_eq!(home.files(), kept_files);
+        relay_with_responses(away, home, pass_back(is_final), count, count).unwrap();
+    }
+    assert_eq!(home.files(), away.files());
+    traffic.into_inner().unwrap()
+}
+
+#[test]
+fn a_move_back_sends_only_the_changed_pages() {
+    const BYTES: usize = 2000 * 8192;
+    for stride in [1, 8, 100] {
+        let home = Node::with_files(&format!("head -c {BYTES} /dev/urandom >table"));
+        let away = move_away(&home);
+        // Each pass compares a file that is open for writing.
+        let table = fs::File::options().write(true).open(away.data().join("table")).unwrap();
+        (0..BYTES / 8192 / 100).for_each(|index| table.write_all_at(&[1; 8192], (index * stride * 8192) as u64).unwrap());
+        let traffic = move_back(&away, &home);
+        assert!(traffic.bytes < BYTES / 50, "{stride}: {traffic:?}");
+    }
+}
+
+#[test]
+fn a_move_back_needs_no_round_trip_for_an_unchanged_small_file() {
+    let home = Node::with_files("head -c 6400000 /dev/urandom | split -b 32000");
+    let away = move_away(&home);
+    away.shell("head -c 64000 /dev/urandom | split -b 32000");
+    let traffic = move_back(&away, &home);
+    assert!(traffic.bytes < 6_400_000 / 20 && (traffic.comparisons == 4 || traffic.has_unreliable_stamp), "{traffic:?}");
+}
+
+#[test]
+fn a_move_back_follows_every_change() {
+    let home = Node::with_every_kind_of_file();
+    home.shell("seq 99999 | tee shorter longer >hollow; head -c 9M /dev/urandom >rewritten");
+    let away = move_away(&home);
+    away.shell(
+        "rm hard pipe; echo b | tee hard >pipe; truncate -s 70000 shorter; seq 99999 >>longer; : >hollow; truncate -s 200K hollow
+        echo e | dd of=sparse bs=1 seek=9000 conv=notrunc; head -c 9M /dev/urandom >rewritten",
+    );
+    move_back(&away, &home);
+    assert!(["sparse", "hollow"].iter().all(|file| home.data().join(file).metadata().unwrap().blocks() < 300));
+}
+
+#[test]
+fn a_move_back_reads_nothing_through_a_link_of_the_kept_copy() {
+    let home = Node::with_files("echo 1 >../secret; ln -s .. dir; ln -s ../secret file");
+    let away = move_away(&home);
+    away.shell("rm dir file; mkdir dir; echo 1 | tee file >dir/secret");
+    assert_eq!(copy(&away, &home, pass_back(false)), Ok(2));
+}
+
+#[test]
+fn a_move_back_that_breaks_at_any_message_leaves_the_kept_copy_and_continues_from_it() {
+    for count in 0.. {
+        let home = Node::with_files("yes | head -c 9M >a");
+        let away = move_away(&home);
+        away.shell("echo changed | dd of=a conv=notrunc");
+        let kept_files = home.files();
+        // A crash just before the installation leaves stamps without contents.
+        copy(&away, &home, pass_back(false)).unwrap();
+        home.shell("rm -r ../../incoming.*/_data/contents");
+        let mut remaining = 0..count;
+        if relay(&away, &home, pass_back(true), |_| remaining.next().is_some()).is_ok() {
+            break;
+        }
+        assert_eq!(home.files(), kept_files);
+        assert!(copy(&away, &home, pass_back(true)).unwrap() <= 1);
+        assert_eq!(home.files(), away.files());
     }
 }

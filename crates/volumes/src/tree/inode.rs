@@ -42,6 +42,12 @@ impl Inode {
         Self::new(rustix::fs::openat(&self.handle, self.check_child(name)?, flags, Mode::empty())?)
     }
 
+    /// Returns `None` unless `path` leads to a readable regular file below this directory.
+    pub(crate) fn open_descendant(&self, path: &[u8]) -> Option<File> {
+        let inode = path.split(|byte| *byte == b'/').try_fold(self.try_clone().ok()?, |parent, name| parent.child(name)).ok()?;
+        inode.metadata.is_file().then(|| inode.open().ok())?
+    }
+
     pub(super) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.handle.as_raw_fd()).into()
     }
