@@ -95,6 +95,7 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
         remote_managers: peers.into_iter().map(|p| RemoteManager { node_id: p.node_id, addr: p.addr }).collect(),
         warnings: raft.slow_disk_warning().into_iter().chain(raft.restart_warning()).chain(api::swarm_warnings(&state)).collect(),
         findings: epochs::superseded(&state)
+            .or_else(|| epochs::check_newer_nodes(&state, epochs::unix_time()))
             .into_iter()
             .chain(control.older_managers_rx.borrow().clone())
             .chain(control.api_fault_rx.borrow().clone())

@@ -36,8 +36,8 @@ pub struct Cluster {
     /// The replaced root CAs, newest last.
     #[serde(default)]
     pub former_roots: Vec<FormerRoot>,
-    /// The Unix time in microseconds of the last `--force-new-cluster` or restore, or zero. Nodes may hold log indexes of an earlier epoch
-    /// that exceed the current log.
+    /// At least the Unix time in microseconds of the last `--force-new-cluster` or restore, or zero. Nodes may hold log indexes of an
+    /// earlier epoch that exceed the current log.
     #[serde(default)]
     pub epoch: u64,
     /// The managers of earlier epochs, newest last. They may return with their disks at any time, even after their nodes were removed.
@@ -194,6 +194,9 @@ pub struct Node {
     /// The devices that the agent has found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<swarm_types::NodeDevice>,
+    /// Set from a refused session until the next accepted one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch_claim: Option<swarm_types::EpochClaim>,
 }
 
 impl Node {

@@ -94,6 +94,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         data_path_addr: None,
         host_addresses: Vec::new(),
         host_subnets: Vec::new(),
+        epoch_claim: None,
         devices: Vec::new(),
         tunnel: None,
     }

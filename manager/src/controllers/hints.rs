@@ -73,7 +73,8 @@ impl Controller for Hints {
         }
         let is_active_round = *round < ROUNDS_WITHOUT_PAUSE || round.is_multiple_of(ROUNDS_PER_REMINDER);
         *round += 1;
-        let is_due = |node: &Node| is_active_round && (initial_nodes.contains(&node.id()) || node.api.status.state != NodeState::Ready);
+        let lacks_session = |node: &Node| node.api.status.state != NodeState::Ready || node.epoch_claim.is_some();
+        let is_due = |node: &Node| is_active_round && (initial_nodes.contains(&node.id()) || lacks_session(node));
         // A former manager's agent recognizes the new epoch by this manager's certificate, so its hint waits for the renewal.
         let unproved = state.cluster().filter(|cluster| cluster.epoch != (sender.certified_epoch)());
         let must_wait = |node: &Node| unproved.is_some_and(|cluster| cluster.former_managers.iter().any(|m| m.node_id == node.id()));

@@ -138,6 +138,7 @@ async fn start(
         identity: Arc::clone(&live),
         addresses_rx: addresses.subscribe(),
         findings_tx: watch::Sender::default(),
+        has_restored: identity.restored.is_some(),
     };
     let collect_usage = context.usage.clone().run(store.clone(), Arc::clone(&leader_client) as Arc<_>);
     let controllers = controllers::Dependencies {

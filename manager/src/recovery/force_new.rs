@@ -12,6 +12,7 @@
 //! log index. A state directory that is copied back from an older copy needs this command for the same reason.
 
 use crate::{
+    epochs::{next_epoch, unix_time},
     raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError},
     recovery::member::MemberFile,
     store::{Leadership, ProposeError},
@@ -26,7 +27,6 @@ use std::{
     num::NonZeroUsize,
     path::Path,
     sync::Arc,
-    time::SystemTime,
 };
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raftlog::{Keys, RaftLog, SnapshotStore};
@@ -118,11 +118,6 @@ pub(crate) async fn finish(dir: &Path, member: &mut MemberFile, raft: &RaftNode,
     Ok(())
 }
 
-/// Returns the microseconds from which a new epoch derives. Two managers that are forced at once must not get the same epoch.
-pub(crate) fn unix_time() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(0))
-}
-
 /// Plans the node roles and the epoch of the new cluster.
 pub(crate) fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &str, now: u64) -> Vec<Change> {
     let changed = |node: &Arc<Node>| {
@@ -141,12 +136,10 @@ pub(crate) fn plan_new_cluster(state: &State, own: NodeId, raft_id: u64, addr: &
         (new != **node).then(|| Change::update(Object::Node(Arc::new(new))))
     };
     let mut changes: Vec<Change> = state.nodes().filter_map(changed).collect();
-    // The epoch changes in the same batch as the nodes, so a retry does not raise it again. It is based on the time, because another
-    // manager may have forced a new cluster earlier and been lost too.
+    // The epoch changes in the same batch as the nodes, so a retry does not raise it again.
     if let Some(cluster) = state.cluster().filter(|_| !changes.is_empty()) {
-        let newest = cluster.superseded_by.as_ref().map_or(cluster.epoch, |successor| successor.epoch);
         let former_managers = former_managers(state, cluster, own);
-        let updated = Cluster { epoch: now.max(newest + 1), former_managers, superseded_by: None, ..(**cluster).clone() };
+        let updated = Cluster { epoch: next_epoch(state, now), former_managers, superseded_by: None, ..(**cluster).clone() };
         changes.push(Change::update(Object::Cluster(Arc::new(updated))));
     }
     changes

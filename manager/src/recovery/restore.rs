@@ -5,7 +5,7 @@
 //! over a socket, so its secrets reach the disk only in the encrypted snapshot.
 
 use crate::{
-    blocking, ca,
+    blocking, ca, epochs,
     peer::{DIAL_TIMEOUT, Peers},
     raft::{Member, RaftNode, StateSnapshot},
     recovery::force_new,
@@ -26,6 +26,7 @@ use std::{
 };
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::paths;
+use swarm_rpc::RpcError;
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_types::{
     Actor, Role, Timestamp,
@@ -47,7 +48,7 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
     let restored = Cluster { restored_at: Some(crate::now()), ..(**cluster).clone() };
     apply(&mut state, vec![Change::update(Object::Cluster(Arc::new(restored)))])?;
     // The state does not contain `node` yet, so this demotes every manager.
-    let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", force_new::unix_time());
+    let demotions = force_new::plan_new_cluster(&state, node.id(), 0, "", epochs::unix_time());
     apply(&mut state, demotions)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
@@ -80,7 +81,9 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
             let request = Request::get(paths::CA_ROOT).body(Body::empty()).expect("the path is a constant");
             // TLS verifies that the server belongs to this cluster.
             match peers.send(addr, request).await {
-                Ok(_) => return Some(addr),
+                Ok(_) => return Some((addr, None)),
+                // Every certificate has expired for a clock that is months ahead.
+                Err(RpcError::Clock(fault)) => return Some((addr, Some(fault))),
                 Err(_) if started.elapsed() < DIAL_TIMEOUT => break,
                 Err(error) => tracing::info!(%error, "a manager of the backup does not respond"),
             }
@@ -88,7 +91,10 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
         None
     };
     let probes = state.managers().filter_map(|node| node.manager_addr.as_deref()).map(probe);
-    if let Some(addr) = join_all(probes).await.into_iter().flatten().next() {
+    if let Some((addr, fault)) = join_all(probes).await.into_iter().flatten().next() {
+        if let Some(fault) = fault {
+            bail!("a manager still runs at {addr}, and {fault}");
+        }
         bail!(
             "a manager of this swarm still runs at {addr}; if it has no quorum, run `swarm init --force-new-cluster` there; \
              to go back to the backup, run `swarm leave --force` on every manager first"

@@ -1,7 +1,7 @@
 //! Tests that the recovery from wrong clocks, a long shutdown, a forced cluster and a restore loses no node and no state.
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, SLEEP, Testbed, run_with_input};
+use swarm_testkit::{Cluster, Role, SLEEP, Testbed, run_with_input};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{create, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, swarm_info, task_containers_on};
@@ -20,6 +20,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("a restore leaves the state of a locked manager alone", restore_beside_a_locked_manager),
         ("a state that was set aside runs again", set_aside_state_runs_again),
         ("a manager exits when its state directory is deleted", manager_exits_without_its_state),
+        ("a wrong clock does not defeat a restore", restore_after_a_wrong_clock),
     ];
     vec![Scenario::new("recovery", CheckOrder::Sequence, || Cluster::with_faults(Testbed::up(HOSTS)?)?.form(3, 1), checks)]
 }
@@ -170,9 +171,13 @@ fn restore_beside_a_locked_manager(cluster: &Cluster) -> Result<()> {
     unlock(cluster, 1, &key)?;
     cluster.until("a write", TIMEOUT, || write_one(cluster, 1, "kept")?.ok())?;
     expect_findings(cluster, 3, 1, &["epoch: this swarm accepts no writes"])?;
+    wait_for_worker_of(cluster, 1)
+}
+
+fn wait_for_worker_of(cluster: &Cluster, manager: u8) -> Result<()> {
     cluster.until("the worker in the swarm that was kept", LONG_TIMEOUT, || {
         let managers = &swarm_info(cluster.agent(HOSTS))?["RemoteManagers"];
-        ensure!(managers[0]["Addr"] == format!("{}:2377", cluster.host(1).ip()), "{managers}");
+        ensure!(managers[0]["Addr"] == format!("{}:2377", cluster.host(manager).ip()), "{managers}");
         Ok(())
     })
 }
@@ -205,4 +210,48 @@ fn manager_exits_without_its_state(cluster: &Cluster) -> Result<()> {
     })?;
     agent.start_again()?;
     cluster.init(2)
+}
+
+fn restore_after_a_wrong_clock(cluster: &Cluster) -> Result<()> {
+    let home = cluster.testbed().dir().join("home");
+    let [backup, passphrase] = ["older-backup", "passphrase"].map(|name| home.join(name).display().to_string());
+    let restore = |number| cluster.swarm(number, &["restore", "--passphrase-file", &passphrase, &backup]);
+    let leave = |number| cluster.swarm(number, &["leave", "--force"])?.ok().map(drop);
+    cluster.host(2).reconnect()?;
+    (1..=HOSTS).rev().try_for_each(leave)?;
+    restart_all_with_clock(cluster, 0)?;
+    cluster.init(1)?;
+    cluster.join(HOSTS, Role::Worker)?;
+    create(cluster, &format!("--name kept --constraint node.hostname!=h1 --stop-grace-period 0s {SLEEP}"))?;
+    cluster.wait_running("kept", 1, TIMEOUT)?;
+    let containers = task_containers_on(cluster, 1..=HOSTS)?;
+    swarm_stdout(cluster, &format!("backup --passphrase-file {passphrase} {backup}"))?;
+
+    let read_certificate = || std::fs::read(cluster.agent(HOSTS).state_dir().join("certificates/swarm-node.crt"));
+    let certificate = read_certificate()?;
+    cluster.faults(1).set_clock_offset(30 * 60)?;
+    swarm_stdout(cluster, "init --force-new-cluster")?;
+    cluster.until("a certificate of the forced cluster", TIMEOUT, || {
+        ensure!(read_certificate()? != certificate, "the worker has its first certificate");
+        Ok(())
+    })?;
+    cluster.faults(2).set_clock_offset(365 * DAY)?;
+    restore(2)?.fails_with("a manager still runs at")?;
+    cluster.faults(2).set_clock_offset(0)?;
+    leave(1)?;
+    restore(2)?.ok()?;
+    wait_for_worker_of(cluster, 2)?;
+
+    // The worker misses a second restore. A restarted manager no longer corrects its epoch.
+    cluster.agent(HOSTS).stop()?;
+    leave(2)?;
+    restore(3)?.ok()?;
+    cluster.agent(3).manager().context("no manager runs")?.kill()?;
+    cluster.agent(HOSTS).start_again()?;
+    expect_findings(cluster, 3, 1, &["epoch: node h4 gets no session", "run `swarm init --force-new-cluster`"])?;
+    cluster.swarm(3, &["init", "--force-new-cluster"])?.ok()?;
+    wait_for_worker_of(cluster, 3)?;
+    let remaining = task_containers_on(cluster, 1..=HOSTS)?;
+    ensure!(remaining.keys().eq(containers.keys()), "{containers:?} became {remaining:?}");
+    Ok(())
 }

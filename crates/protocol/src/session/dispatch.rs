@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_types::{NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint};
+use swarm_types::{EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint};
 
 /// A manager's report to the leader about its agents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -26,7 +26,13 @@ pub enum LeaderMessage {
     /// The description of a node changed.
     Description { node_id: NodeId, description: Box<NodeDescription> },
     /// The problems of a node changed. The list replaces the previous one.
-    Problems { node_id: NodeId, problems: Vec<String> },
+    Problems {
+        node_id: NodeId,
+        problems: Vec<String>,
+        /// Set if the sender has refused the node's session. Only a leader of 0.1.0 then reads `problems`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        epoch_claim: Option<EpochClaim>,
+    },
     /// Task statuses. The leader ignores tasks of other nodes.
     Statuses { node_id: NodeId, reports: Vec<StatusReport> },
     /// All open sessions of the sender, and the sessions that closed since its last digest.

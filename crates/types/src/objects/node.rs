@@ -278,3 +278,12 @@ pub struct ManagerStatus {
     /// The `host:port` of the manager's cluster port (2377).
     pub addr: String,
 }
+
+/// The epoch of a node that gets no session, because it knows a newer state than the managers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochClaim {
+    /// The newest epoch that the node reports or proves. A compromised node may report any number.
+    pub epoch: u64,
+    /// The epoch in the node's certificate.
+    pub certified_epoch: u64,
+}

@@ -140,6 +140,13 @@ impl Liveness {
         }
     }
 
+    /// Extends the deadline of a disconnected node that still runs its tasks.
+    pub(super) fn extend_deadline(&mut self, node: NodeId, until: Timestamp) {
+        if let Some(NodeLiveness::Disconnected { deadline, .. }) = self.nodes.get_mut(&node) {
+            *deadline = until.max(*deadline);
+        }
+    }
+
     /// A node appeared in the state.
     pub(crate) fn added(&mut self, node: NodeId, grace: Duration, now: Timestamp) {
         let deadline = now.after(grace * 2);

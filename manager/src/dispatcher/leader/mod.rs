@@ -34,6 +34,9 @@ const TICK_MAX: Duration = Duration::from_secs(1);
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 /// After a restore, nodes have this much more time to connect. The operator may have to point each of them to the new manager.
 const RESTORE_GRACE: Duration = Duration::from_secs(120);
+/// A node that knows a newer state keeps running its tasks, so it stays up for this long after each refused session. Its agent dials
+/// all lost managers between two attempts.
+const REFUSAL_GRACE: Duration = Duration::from_secs(120);
 /// After a manager has moved, no node goes down for this long. Its agents must notice their dead connections, and may dial old addresses.
 const MOVE_GRACE: Duration = Duration::from_secs(30);
 /// Docker's default period of heartbeats.
@@ -196,8 +199,11 @@ impl LeaderTerm {
         let nodes = state.nodes().map(|n| (n.id(), n.api.status.state == NodeState::Down));
         let restored_at = state.cluster().and_then(|cluster| cluster.restored_at).filter(|at| *at <= clock.now());
         let extension = restored_at.map_or(Duration::ZERO, |at| RESTORE_GRACE.saturating_sub(clock.now().since(at)));
-        let liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
+        let mut liveness = Liveness::for_new_leader(nodes, timing.grace(&state), clock.now().after(extension));
         let started_at = clock.now();
+        for node in state.nodes().filter(|node| node.epoch_claim.is_some()) {
+            liveness.extend_deadline(node.id(), started_at.after(REFUSAL_GRACE));
+        }
         let dead_hosts = find_dead_hosts(store, link);
         let writes = NodeWrites::default();
         Self {
@@ -305,7 +311,11 @@ impl LeaderTerm {
             LeaderMessage::Description { node_id, description } => {
                 self.writes.queue_request(node_id, NodeUpdate::Description(description), response_tx)
             }
-            LeaderMessage::Problems { node_id, problems } => {
+            LeaderMessage::Problems { node_id, epoch_claim: Some(claim), .. } => {
+                self.liveness.extend_deadline(node_id, at.after(REFUSAL_GRACE));
+                self.writes.queue_request(node_id, NodeUpdate::Refused(claim), response_tx);
+            }
+            LeaderMessage::Problems { node_id, problems, epoch_claim: None } => {
                 let mut text = problems.join("; ");
                 truncate_status_text(&mut text);
                 self.writes.queue_request(node_id, NodeUpdate::Problems(text), response_tx);

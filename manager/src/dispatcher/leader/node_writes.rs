@@ -16,7 +16,7 @@ use std::{
 };
 use swarm_protocol::{CloseReason, LeaderResponse};
 use swarm_state::{Change, Node, Object};
-use swarm_types::{Actor, NodeDescription, NodeId, NodeState, Timestamp};
+use swarm_types::{Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp};
 use tokio::sync::oneshot;
 
 const WRITES_PER_COMMIT_MAX: usize = 500;
@@ -40,6 +40,8 @@ pub(crate) enum NodeUpdate {
     Description(Box<NodeDescription>),
     /// The host's problems, for the status message; empty if there are none.
     Problems(String),
+    /// The node got no session, because it knows a newer state.
+    Refused(EpochClaim),
     /// The node is down for the given reason.
     Down(&'static str),
     Ready,
@@ -51,6 +53,7 @@ impl NodeUpdate {
             Self::Register { description, addr, data_path_addr, tunnel } => {
                 node.data_path_addr = *data_path_addr;
                 node.tunnel = *tunnel;
+                node.epoch_claim = None;
                 set_description(node, description);
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
@@ -59,6 +62,7 @@ impl NodeUpdate {
             // A node that is down keeps the reason as its status message.
             Self::Problems(problems) if node.api.status.state == NodeState::Ready => problems.clone_into(&mut node.api.status.message),
             Self::Problems(_) => {}
+            Self::Refused(claim) => node.epoch_claim = Some(*claim),
             Self::Down(reason) => set_state(node, NodeState::Down, reason, at),
             Self::Ready if node.api.status.state == NodeState::Ready => {}
             Self::Ready => set_state(node, NodeState::Ready, "", at),
@@ -68,7 +72,7 @@ impl NodeUpdate {
     /// Whether the update still matches the node's liveness.
     fn is_current(&self, node: NodeId, liveness: &Liveness) -> bool {
         match self {
-            Self::Register { .. } | Self::Description(_) | Self::Problems(_) => true,
+            Self::Register { .. } | Self::Description(_) | Self::Problems(_) | Self::Refused(_) => true,
             Self::Down(_) => liveness.is_down(node) == Some(true),
             Self::Ready => liveness.is_down(node) == Some(false),
         }

@@ -12,7 +12,7 @@ use super::{
     networks::draining::drain,
     shared::{DispatcherState, SessionInbox},
 };
-use crate::connection_limits::guard_bytes;
+use crate::{connection_limits::guard_bytes, epochs};
 use assignments::SentAssignments;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ use swarm_protocol::{
 };
 use swarm_state::State;
 use swarm_types::{
-    NodeDescription, NodeId, SessionId, TaskId,
+    EpochClaim, NodeDescription, NodeId, SessionId, TaskId,
     limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
 };
 use tokio::{sync::mpsc, time::Instant};
@@ -54,9 +54,6 @@ const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
 
 /// After a linearizable read the agent can be ahead only by entries without changes. They are applied within this time.
 const LAST_ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
-/// The error for an agent that is still ahead after [`LAST_ENTRIES_TIMEOUT`].
-const AGENT_AHEAD: &str = "a node knows a newer state than the managers; if their state was restored from a backup, \
-                      run `swarm init --force-new-cluster` so that the nodes accept it";
 
 enum SessionEnd {
     /// The manager closes the session and sends the reason.
@@ -165,16 +162,19 @@ impl Session {
         let redirect = |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
         let known = async {
             let newest = self.shared.store.linearizable().await.map_err(|e| redirect(&e.to_string()))?;
-            if let Some(reason) = crate::epochs::release_reason(&newest) {
+            if let Some(reason) = epochs::release_reason(&newest) {
                 return Err(redirect(&reason));
             }
             let mut states = self.shared.store.watch_state();
-            let caught_up = states.wait_for(|state| known_index(state, hello.generation).is_some());
+            // A node that has lost its assignments still has its certificate, and accepts none of an older epoch.
+            let generation = hello.generation.max(Generation { epoch: peer.epoch(), index: 0 });
+            let caught_up = async { states.wait_for(|state| known_index(state, generation).is_some()).await.map(|state| state.clone()) };
             match tokio::time::timeout(LAST_ENTRIES_TIMEOUT, caught_up).await {
-                Ok(state) => state.map(|state| state.clone()).map_err(|_| redirect("this manager stops")),
+                Ok(state) => state.map_err(|_| redirect("this manager stops")),
                 Err(_) => {
-                    tracing::warn!(node_id = %hello.node_id, known = ?hello.generation, applied = newest.applied(), "{AGENT_AHEAD}");
-                    Err(redirect(AGENT_AHEAD))
+                    let claim = EpochClaim { epoch: generation.epoch, certified_epoch: peer.epoch() };
+                    let reason = self.report_refusal(&newest, hello.node_id, claim).await;
+                    Err(redirect(&reason))
                 }
             }
         };
@@ -192,6 +192,16 @@ impl Session {
             return refused("this swarm encrypts its data path, which needs release 0.2 or later: upgrade this host".into());
         }
         Ok(())
+    }
+
+    /// Reports a node that knows a newer state to the leader. Returns the error for its agent.
+    async fn report_refusal(&self, state: &State, node_id: NodeId, claim: EpochClaim) -> String {
+        let reason = epochs::describe(&epochs::explain_refusal(state, node_id, claim, epochs::unix_time()));
+        tracing::warn!(%node_id, ?claim, "{reason}");
+        let message = LeaderMessage::Problems { node_id, problems: vec![reason.clone()], epoch_claim: Some(claim) };
+        // The agent's next attempt repeats a lost report.
+        drop(self.shared.link.send(message).await);
+        reason
     }
 
     async fn register(&self, hello: &Hello, session_id: SessionId, from: SocketAddr) -> Result<(), SessionEnd> {

@@ -77,7 +77,7 @@ impl Outbox {
             return Some(self.spawn_delivery(message, None));
         }
         if let Some(problems) = self.problems.take() {
-            let message = LeaderMessage::Problems { node_id, problems };
+            let message = LeaderMessage::Problems { node_id, problems, epoch_claim: None };
             return Some(self.spawn_delivery(message, None));
         }
         let seq = self.seq.take()?;

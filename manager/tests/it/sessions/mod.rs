@@ -177,6 +177,29 @@ async fn agents_accept_a_newer_epoch_but_not_an_older_one() {
     assert!(matches!(agent.receive().await, FromManager::Close(CloseReason::TryAnotherManager(_))));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_of_a_newer_epoch_is_recorded_and_stays_up() {
+    let mut world = world().await;
+    world.certified_epoch = 5;
+    // The first refusal must precede the deadline of the node, which is short in this world.
+    let epoch_claim = Some(swarm_types::EpochClaim { epoch: 4, certified_epoch: 0 });
+    world.dispatcher.handle_leader_message(node(100), LeaderMessage::Problems { node_id: node(1), problems: vec![], epoch_claim }).await;
+    let recorded = || world.store.state().node(node(1)).and_then(|node| node.epoch_claim).map(|it| (it.epoch, it.certified_epoch));
+    for epoch in [0, 5, 9] {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let reply = Agent::with_generation(&world, node(1), node(1), Generation { epoch, index: 0 }).await.receive().await;
+        assert!(matches!(reply, FromManager::Close(CloseReason::TryAnotherManager(text)) if text.contains("--force-new-cluster")));
+        assert_eq!(recorded(), Some((epoch.max(5), 5)));
+    }
+    assert_eq!([1, 2].map(|n| node_state(&world.store.state(), node(n))), [NodeState::Unknown, NodeState::Down]);
+    let mut cluster = (**world.store.state().cluster().expect("is there")).clone();
+    assert_eq!(cluster.epoch, 0, "a node alone raises no epoch");
+    cluster.epoch = 6;
+    put(&world.store, Actor::Operator, vec![Object::Cluster(Arc::new(cluster))]).await;
+    Agent::connect(&world, node(1), node(1), 0).await.receive_assignment().await;
+    assert_eq!(recorded(), None);
+}
+
 fn statuses_of(n: u8, seq: u64, state: TaskState, message: &str) -> FromAgent {
     let status = TaskStatus { state, timestamp: at(), message: message.into(), ..TaskStatus::default() };
     FromAgent::Statuses { seq, reports: vec![StatusReport { task_id: TaskId::from_random([n; 16]), status }] }

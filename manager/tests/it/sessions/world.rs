@@ -14,7 +14,7 @@ use swarm_manager::{
     dispatcher::{Dispatcher, LeaderLink, LinkError, LinkFuture, Timing},
     store::{Leadership, Store, testing::LocalLog},
 };
-use swarm_pki::NodeIdentity;
+use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_protocol::{
     EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
 };
@@ -74,6 +74,7 @@ pub(crate) struct World {
     pub(crate) dispatcher: Dispatcher,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) certificate_validity: Duration,
+    pub(crate) certified_epoch: u64,
 }
 
 pub(crate) fn node(n: u8) -> NodeId {
@@ -116,7 +117,7 @@ pub(crate) async fn world() -> World {
     let timing = Timing { period: Some(Duration::from_millis(400)) };
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
-    World { store, log, link, dispatcher, leadership, certificate_validity: Duration::from_secs(3600) }
+    World { store, log, link, dispatcher, leadership, certificate_validity: Duration::from_secs(3600), certified_epoch: 0 }
 }
 
 pub(crate) struct Agent {
@@ -148,7 +149,7 @@ impl Agent {
             not_before: now,
             not_after: now + world.certificate_validity,
             issuer: Vec::new(),
-            issued_from: None,
+            issued_from: Some(StateIndex { epoch: world.certified_epoch, index: 0 }),
         };
         let (frames, receiver) = mpsc::channel(16);
         let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(receiver));

@@ -8,12 +8,17 @@
 //! - Only a cluster that one of its own nodes superseded releases its workers. A restored copy may be a rehearsal, and must not take them.
 //! - A removed node supersedes nothing, because its old disk must not stop the cluster.
 
+mod choice;
+
+pub(crate) use choice::{check_newer_nodes, explain_refusal, next_epoch, unix_time};
+
 use crate::{
     call::{CallError, Msgpack, caller, node_of},
     peer::Peers,
     store::{Leadership, Store},
 };
 use axum::{Extension, extract::State as AxumState};
+use choice::{CHECK, correct_restored_epoch};
 use futures_util::future::join_all;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
@@ -24,14 +29,15 @@ use swarm_state::{Batch, Change, Cluster, Object, State, Successor};
 use swarm_types::{Actor, Finding, RemoteManager};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 /// Bounds the time for which two epochs that reach each other both accept writes.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// The receiver commits a write before it responds.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
-const CHECK: &str = "epoch";
+/// A restore corrects its epoch for this long. Later the cluster may be stale itself, and only the operator can tell.
+const CORRECTION_WINDOW: Duration = Duration::from_secs(120);
 
 /// Returns what the operator must know if a newer epoch has superseded this one.
 pub(crate) fn superseded(state: &State) -> Option<Finding> {
@@ -96,13 +102,19 @@ pub(crate) struct EpochAnnouncer {
     pub(crate) addresses_rx: watch::Receiver<ManagerAddresses>,
     /// One finding for each former manager that still runs.
     pub(crate) findings_tx: watch::Sender<Vec<Finding>>,
+    /// Whether this process has restored the backup. A stored time would depend on the clock.
+    pub(crate) has_restored: bool,
 }
 
 impl EpochAnnouncer {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
+        let started = Instant::now();
         loop {
             let own_addr = self.addresses_rx.borrow().advertise.clone();
+            if self.has_restored && started.elapsed() < CORRECTION_WINDOW {
+                self.correct_epoch(&own_addr).await;
+            }
             let announcements = self.former_managers().into_iter().map(|manager| self.announce(manager, &own_addr));
             let findings: Vec<_> = join_all(announcements).await.into_iter().flatten().collect();
             for new in findings.iter().filter(|finding| !self.findings_tx.borrow().contains(finding)) {
@@ -110,6 +122,22 @@ impl EpochAnnouncer {
             }
             self.findings_tx.send_replace(findings);
             sleep(ANNOUNCE_INTERVAL).await;
+        }
+    }
+
+    /// Passes an epoch that a wrong clock has put ahead of the restore, unless another manager has joined or a former one responds.
+    async fn correct_epoch(&self, own_addr: &str) {
+        let Some(cluster) = correct_restored_epoch(&self.store.state(), unix_time()) else { return };
+        let others = cluster.former_managers.iter().filter(|manager| manager.addr != own_addr);
+        let probes: Vec<_> = others.map(|manager| self.peers.accepts_connections(&manager.addr)).collect();
+        if join_all(probes).await.contains(&true) || self.store.peers().len() > 1 {
+            return;
+        }
+        // The update conflicts if the cluster was superseded during the probes.
+        let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
+        match self.store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
+            Ok(_) => tracing::warn!("raised the epoch of the restored swarm, because its nodes know one from the future; check the clocks"),
+            Err(error) => tracing::info!(%error, "could not raise the epoch of the restored swarm; retrying"),
         }
     }
 
@@ -199,7 +227,7 @@ mod tests {
         store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await.expect("is stored");
         let state = store.state();
         let cluster = state.cluster().expect("exists");
-        assert_eq!((cluster.epoch, superseded(&state)), (61, None));
+        assert_eq!((cluster.epoch, superseded(&state)), (66, None));
         assert!(cluster.former_managers.iter().any(|manager| manager.addr == "h1:2377"));
     }
 }
