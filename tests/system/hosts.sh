@@ -115,7 +115,7 @@ check_upgrade() {
 }
 
 check_reboot() {
-	refused 'without the data of volume data' reboot --all
+	refused 'db.1 starts on another node without that data' reboot --all
 	swarm service update --detach --sticky-volumes db
 	paused=$([ "$(swarm service ps --format '{{.Node}}' db)" = h3 ] && echo h2 || echo h3)
 	swarm node update --availability pause "$paused"

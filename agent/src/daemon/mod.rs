@@ -14,8 +14,8 @@ use crate::{
     Endpoint, chain,
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
-    executor::DockerExecutor,
-    gateway::{Engine, Gateway, NodeServices, Socket},
+    executor::{DockerExecutor, Executor as _},
+    gateway::{Engine, Gateway, NodeServices, Socket, VolumeGuard},
     host_context::HostContext,
     images::Images,
     listener::{BindError, Listener, ServerTlsError, server_tls},
@@ -146,6 +146,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     }
     let (streams_tx, streams_rx) = mpsc::channel(1);
     let task_files = executor.task_files();
+    let volume_guard = VolumeGuard::new(executor.local_data().protected_volumes().subscribe(), config.hostname.clone());
     let host = HostContext {
         metrics,
         streams_tx,
@@ -164,8 +165,9 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     let volumes = Volumes::new(config.docker_host.clone());
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
+    let volumes = Some(volumes);
     let services =
-        NodeServices { networks: Some(networks.clone()), doctor: Some(doctor), images: Some(images), task_files, volumes: Some(volumes) };
+        NodeServices { networks: Some(networks.clone()), doctor: Some(doctor), images: Some(images), task_files, volumes, volume_guard };
     let gateway = Gateway::new(engine, Arc::new(node.clone()), paths.manager_socket.clone(), services);
     critical_loops.push(loops.spawn(gateway.clone().serve_node_streams(streams_rx, stop.clone())));
     for (index, listener) in listeners.into_iter().enumerate() {

@@ -16,7 +16,7 @@ use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, rest
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
     ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform, PortConfig,
-    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId, Timestamp,
+    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
@@ -69,8 +69,6 @@ pub struct ContainerConfig {
     pub service_name: String,
     pub stack: Option<String>,
     pub restriction: Option<Arc<Restriction>>,
-    /// The engine must not create these volumes.
-    pub existing_volumes: BTreeMap<String, Timestamp>,
     pub start_priority: swarm_protocol::StartPriority,
     /// See [`container_name`].
     pub name: String,
@@ -151,7 +149,6 @@ impl ContainerConfig {
             service_id: shared.service_id,
             service_name: shared.service_name.clone(),
             stack: stack_of(&shared.service_labels).map(str::to_owned),
-            existing_volumes: task.existing_volumes.clone(),
             start_priority: task.start_priority,
             restriction: task.restriction.clone(),
             name: container_name(task, shared, node_id),

@@ -3,9 +3,11 @@
 //! A container is an entry in a map and has the id of its task. Every operation succeeds at once, unless [`Hooks`] add latency or a
 //! test injects a fault through [`FakeState`].
 
+mod volumes;
+
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ExitStatus,
-    Health, ListedContainer, Phase, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
+    Health, ListedContainer, LocalData, Phase, ProtectedVolumes, RunningStatus, TaskFile, container_config::DEFAULT_STOP_GRACE,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::{
@@ -53,6 +55,7 @@ pub struct FakeEngine<H = ()> {
     state: Mutex<FakeState<H>>,
     /// [`Executor::describe`] and pings hang while this is true.
     pub hangs: watch::Sender<bool>,
+    protected_tx: watch::Sender<ProtectedVolumes>,
 }
 
 /// The containers and the injected faults of a [`FakeEngine`].
@@ -73,6 +76,7 @@ pub struct FakeState<H> {
     pub lost_files: BTreeSet<TaskId>,
     /// The files and the signal of the last reload of each task.
     pub reloads: BTreeMap<TaskId, (Vec<TaskFile>, Option<String>)>,
+    volumes: volumes::FakeVolumes,
     is_down: bool,
     events_tx: Option<broadcast::Sender<ContainerEvent>>,
 }
@@ -121,6 +125,7 @@ impl<H: Hooks> FakeEngine<H> {
         let mut state = self.state();
         state.is_down = is_down;
         state.events_tx.take_if(|_| is_down);
+        state.volumes.changes_tx.take_if(|_| is_down);
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, FakeState<H>>, ExecutorError> {
@@ -181,6 +186,14 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         })
     }
 
+    fn local_data(&self) -> &dyn LocalData {
+        self
+    }
+
+    fn check_host<'a>(&'a self, _config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move { self.connect()?.create_error.clone().map_or(Ok(()), |text| Err(ExecutorError::Rejected(text))) })
+    }
+
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {
         Box::pin(async move {
             let task = config.task_id;
@@ -195,6 +208,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
                 return Ok(container(task, phase));
             }
             state.containers.insert(task, Phase::Created);
+            state.volumes.mount(config);
             state.hooks.after(Operation::Create(config), task);
             Ok(container(task, &Phase::Created))
         })
@@ -244,6 +258,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Remove, task).await?;
             state.lost_files.remove(&task);
+            state.volumes.mounts.remove(&task);
             if state.containers.remove(&task).is_some() {
                 state.finish(Operation::Remove, task, ContainerEventKind::Removed);
             }

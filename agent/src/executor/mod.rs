@@ -18,6 +18,7 @@ mod devices;
 pub mod docker;
 pub mod fake;
 pub mod files;
+mod local_data;
 mod process_exit;
 mod pull_failure;
 mod throttle;
@@ -26,6 +27,7 @@ pub use crate::engine_error::{ExecutorError, ExecutorFuture};
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
 pub use docker::DockerExecutor;
 pub use files::{FilesError, TaskFile, task_files};
+pub use local_data::{CopyObservation, LocalData, ProtectedVolumes};
 pub use pull_failure::PullFailure;
 
 use bytes::Bytes;
@@ -73,6 +75,11 @@ pub trait Executor: Send + Sync + 'static {
     fn image_progress(&self, _config: &ContainerConfig) -> Option<String> {
         None
     }
+
+    fn local_data(&self) -> &dyn LocalData;
+
+    /// Runs the checks of [`Executor::create`] that need no volume. Creates neither a container nor a volume.
+    fn check_host<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()>;
 
     /// Creates the container, or adopts the one that has the task's label.
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container>;

@@ -4,7 +4,7 @@ use super::{
     backends::{engine::Engine, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
-    host::{HostApi, ImagePinning, accept_volume_stream, build_image},
+    host::{HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image},
     http::{
         body,
         connection::serve_connection,
@@ -38,6 +38,7 @@ pub struct NodeServices {
     pub(crate) images: Option<Images>,
     pub(crate) task_files: Option<TaskFiles>,
     pub(crate) volumes: Option<Volumes>,
+    pub(crate) volume_guard: VolumeGuard,
 }
 
 pub struct Gateway {
@@ -50,6 +51,7 @@ pub struct Gateway {
     pinning: ImagePinning,
     node: NodeApi,
     volumes: Option<Volumes>,
+    volume_guard: VolumeGuard,
     creation_times: CreationTimes,
     placement_lock: Mutex<Option<LastSurvey>>,
 }
@@ -68,7 +70,7 @@ struct Call<'a> {
 impl Gateway {
     #[must_use]
     pub fn new(engine: Arc<Engine>, membership: Arc<dyn Membership>, manager_socket: PathBuf, services: NodeServices) -> Arc<Self> {
-        let NodeServices { networks, doctor, images, task_files, volumes } = services;
+        let NodeServices { networks, doctor, images, task_files, volumes, volume_guard } = services;
         let manager = ManagerClient::new(manager_socket, membership.clone());
         let networks = NetworkApi { engine: engine.clone(), manager: manager.clone(), membership: membership.clone(), networks };
         Arc::new(Self {
@@ -87,6 +89,7 @@ impl Gateway {
             creation_times: CreationTimes::default(),
             placement_lock: Mutex::default(),
             volumes,
+            volume_guard,
             engine,
             manager,
             networks,
@@ -204,6 +207,8 @@ impl Gateway {
             Handler::Survey => node.survey(request).await,
             Handler::FetchImage => node.fetch_image(request).await,
             Handler::VolumeStream => Ok(accept_volume_stream(self.volumes.clone().ok_or_else(status::page_not_found)?, request)),
+            Handler::RemoveLocalVolume => self.volume_guard.remove(engine, request, target, name).await,
+            Handler::PruneVolumes => self.volume_guard.prune(engine, request, target).await,
             Handler::Merge(merged) => self.cluster(call).serve_merged(merged, &request.into_parts().0.method, target).await,
             Handler::EventsOfAllNodes => self.cluster(call).nodes.events(target).await,
             Handler::NetworkOfAllNodes => self.cluster(call).inspect_network(request, target).await,

@@ -50,7 +50,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
         }
         (StoredMembership::Member(record), None, Some(node_id)) => {
             // A locked node runs no worker, but dockerd restarts its standalone containers.
-            match worker::load_network_config(host.paths.worker.clone(), node_id).await {
+            match worker::load_last_assignment(host.paths.worker.clone(), node_id, &*host.executor).await {
                 Ok(config) => drop(host.networks.config_tx().send_replace(config)),
                 Err(error) => tracing::warn!(error = %chain(&error), "cluster networks are unavailable until this node is unlocked"),
             }
@@ -81,6 +81,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
             }
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
+            host.executor.local_data().protect_volumes(&[]);
             host.networks.leave_cluster();
             Ok(State::Inactive { error: String::new() })
         }

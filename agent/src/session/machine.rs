@@ -29,6 +29,7 @@ pub enum Event {
     Description(Box<NodeDescription>),
     /// The host's problems changed.
     Problems(Vec<String>),
+    Copies(Vec<swarm_types::claims::CopyReport>),
     /// DNS and load balancing are programmed up to this generation.
     NetworksApplied(Generation),
     /// The result of [`Effect::Assign`].
@@ -169,6 +170,8 @@ impl SessionMachine {
             (Phase::Open, Event::HeartbeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
             (Phase::Open, Event::Description(description)) => self.describe(*description),
             (Phase::Open, Event::Problems(problems)) => vec![Effect::Send(FromAgent::Problems(truncate_problems(problems)))],
+            (Phase::Open, Event::Copies(reports)) if reports.is_empty() => vec![],
+            (Phase::Open, Event::Copies(reports)) => vec![Effect::Send(FromAgent::Copies(reports))],
             (Phase::Open, Event::NetworksApplied(generation)) => vec![Effect::Send(FromAgent::Applied { generation })],
             (Phase::Open, Event::Assigned(Ok(()))) => vec![],
             // The next session starts with a complete assignment.
@@ -189,6 +192,7 @@ impl SessionMachine {
             // Changes since the Hello are sent after the session is open.
             Event::Description(_)
             | Event::Problems(_)
+            | Event::Copies(_)
             | Event::ReportsChanged
             | Event::Reports(_)
             | Event::HeartbeatDue

@@ -15,7 +15,7 @@ use std::{
 };
 use swarm_pki::ClockFault;
 use swarm_protocol::{
-    DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
+    COPY_REPORTS_MAX, DiagnoseRequest, FrameDecoder, FromAgent, FromManager, Generation, LogSubscription, NodeConfig, encode,
     images::{ImageCopy, ImageList, ImageQuery, ImageRequest},
     node_stream::StreamCall,
     usage::{UsageReport, UsageSelection, VolumeList},
@@ -305,6 +305,7 @@ impl<T: TaskWorker> Session<T> {
 
     async fn drive(&mut self, machine: &mut SessionMachine, stream: &mut Stream, addr: &str) -> SessionEnd {
         let mut reports = self.tasks.reports_changed();
+        let mut copies_rx = self.tasks.copy_reports();
         let welcome_deadline = stream.welcome_deadline;
         let mut period = Duration::MAX;
         let mut heartbeat_at = Instant::now();
@@ -327,6 +328,9 @@ impl<T: TaskWorker> Session<T> {
                     Err(error) => return SessionEnd::TryAnotherManager(format!("the session with {addr} broke: {error}")),
                 },
                 Ok(()) = reports.changed() => Event::ReportsChanged,
+                Ok(()) = copies_rx.changed(), if machine.is_open() => {
+                    Event::Copies(copies_rx.borrow_and_update().values().take(COPY_REPORTS_MAX).cloned().collect())
+                }
                 () = sleep_until(heartbeat_at), if machine.is_open() => {
                     heartbeat_at = next_heartbeat(period);
                     Event::HeartbeatDue

@@ -1,7 +1,8 @@
 //! The interface between the session and the worker. Tests substitute the worker.
 
-use std::future::Future;
+use std::{collections::BTreeMap, future::Future};
 use swarm_protocol::{Assignment, Generation, StatusReport};
+use swarm_types::claims::CopyReport;
 use tokio::sync::watch;
 
 pub trait TaskWorker: Send + Sync + 'static {
@@ -11,6 +12,10 @@ pub trait TaskWorker: Send + Sync + 'static {
     fn assign(&self, assign: Assignment) -> impl Future<Output = Result<(), String>> + Send;
     /// The value changes whenever there may be new statuses.
     fn reports_changed(&self) -> watch::Receiver<u64>;
+    /// The value changes whenever the session must send these reports. The key is the name of the copy.
+    fn copy_reports(&self) -> watch::Receiver<BTreeMap<String, CopyReport>> {
+        watch::channel(BTreeMap::new()).1
+    }
     /// Returns the newest status of each task, unless a manager has acknowledged it.
     fn unreported(&self) -> impl Future<Output = Vec<StatusReport>> + Send;
     /// Marks these statuses as acknowledged.

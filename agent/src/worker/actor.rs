@@ -6,6 +6,7 @@
 mod reload;
 
 use super::{
+    copies::NodeCopies,
     record::TaskRecord,
     request_drain::wait_for_requests,
     sidecars::GroupRole,
@@ -60,6 +61,7 @@ pub(super) enum Report {
 #[derive(Clone)]
 pub(super) struct ActorContext {
     pub(super) executor: Arc<dyn Executor>,
+    pub(super) copies: NodeCopies,
     pub(super) node_id: NodeId,
     pub(super) prefer_offline_images: bool,
     pub(super) node: watch::Receiver<NodeContext>,
@@ -228,7 +230,7 @@ impl Actor {
                 ensured = &mut ensured => {
                     progress.pull_failure = ensured.map_err(StepError::classify)?;
                     progress.image = ImageState::EnsuredWith(config.registry_auth.clone());
-                    return self.require_image_before_move(progress, &config.spec.image);
+                    break;
                 }
                 () = tokio::time::sleep(PROGRESS_INTERVAL) => {}
             }
@@ -237,20 +239,28 @@ impl Actor {
                 self.report_record().await;
             }
         }
+        let checked = if self.awaits_volumes() { self.check_before_move(progress, &config).await } else { Ok(()) };
+        // A temporary error must repeat the checks.
+        checked.inspect_err(|_| progress.image = ImageState::Unknown)
     }
 
     fn awaits_volumes(&self) -> bool {
         self.template.as_ref().is_some_and(|(task, _)| task.awaits_volumes)
     }
 
-    /// The creation of the container would reveal a missing image only after the move has stopped the previous task.
-    fn require_image_before_move(&self, progress: &LoopState, image: &str) -> Result<(), StepError> {
-        match &progress.pull_failure {
-            Some(failure) if self.awaits_volumes() && !failure.has_local_copy && !self.credentials_may_help(progress) => {
-                Err(StepError::Final { message: None, text: failure.describe(&format!("No such image: {image}")) })
-            }
-            _ => Ok(()),
+    /// The creation of the container would reveal these faults only after the move has stopped the previous task.
+    async fn check_before_move(&mut self, progress: &LoopState, config: &ContainerConfig) -> Result<(), StepError> {
+        if let Some(failure) = progress.pull_failure.as_ref().filter(|it| !it.has_local_copy && !self.credentials_may_help(progress)) {
+            return Err(StepError::Final { message: None, text: failure.describe(&format!("No such image: {}", config.spec.image)) });
         }
+        self.files(config)?;
+        self.context.executor.check_host(config).await.map_err(StepError::classify)
+    }
+
+    async fn require_volumes(&self) -> Result<(), StepError> {
+        let Some((task, spec)) = &self.template else { return Ok(()) };
+        let host = self.context.node.borrow().hostname.clone();
+        self.context.copies.require_volumes(task, spec, &host).await.map_err(StepError::classify)
     }
 
     async fn create(&mut self, progress: &LoopState) -> Result<(), StepError> {
@@ -259,6 +269,7 @@ impl Actor {
             return Ok(()); // The primary has been removed since the step.
         }
         config.files = self.files(&config)?;
+        self.require_volumes().await?;
         let created = self.context.executor.create(&config).await;
         let describe = |text: String| progress.pull_failure.as_ref().map(|failure| failure.describe(&text)).unwrap_or(text);
         let created = created.map_err(|error| match error {
@@ -279,6 +290,7 @@ impl Actor {
     }
 
     async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
+        self.require_volumes().await?;
         self.ensure_files().await?;
         self.reload_before_start().await?;
         let priority = self.template.as_ref().map(|(task, _)| task.start_priority).unwrap_or_default();

@@ -7,7 +7,7 @@
 //! - The container of an unknown task is removed only after this process has received a full assignment.
 //! - An unreachable engine changes no task's state. The worker checks every container when the engine returns.
 //! - The worker touches only containers with this node's label, and those that this agent created as a former node.
-//! - A task starts only after those containers, and the stopping tasks of its slot, have stopped.
+//! - A task starts only after those containers, and the stopping tasks of its slot and of its data, have stopped.
 //! - Each container gets its stop signal and its grace period before its removal.
 //! - Secrets, configs and registry credentials stay in memory.
 //! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends it requests. Its stop signal then waits,
@@ -19,6 +19,7 @@
 //! The worker never restarts a task. The managers replace it.
 
 mod actor;
+mod copies;
 mod former_nodes;
 mod reconciler;
 mod record;
@@ -86,6 +87,7 @@ pub struct WorkerHandle {
     requests: mpsc::Sender<Request>,
     generation: watch::Receiver<Generation>,
     changed: watch::Receiver<u64>,
+    copy_reports_rx: watch::Receiver<copies::PendingReports>,
 }
 
 impl WorkerHandle {
@@ -95,8 +97,9 @@ impl WorkerHandle {
     pub async fn open(config: WorkerConfig, executor: Arc<dyn Executor>) -> Result<Self, WorkerError> {
         let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
+        let copy_reports_rx = reconciler.context.copies.reports_rx.clone();
         tokio::spawn(reconciler.run(received));
-        Ok(Self { requests, generation, changed })
+        Ok(Self { requests, generation, changed, copy_reports_rx })
     }
 
     /// Returns the generation of the last accepted assignment, or zero.
@@ -173,13 +176,14 @@ impl WorkerHandle {
     }
 }
 
-/// Reads the networks of the last assignment without starting a worker.
-pub(crate) async fn load_network_config(dir: PathBuf, node: NodeId) -> Result<NetworkConfig, WorkerError> {
+/// Protects the volumes of the last assignment and returns its networks, without starting a worker.
+pub(crate) async fn load_last_assignment(dir: PathBuf, node: NodeId, executor: &dyn Executor) -> Result<NetworkConfig, WorkerError> {
     let loading = tokio::task::spawn_blocking(move || record_store::RecordStore::open(&dir, node).map(|(_, stored)| stored.view));
     let view = loading.await.map_err(|_| WorkerError::Stopped)??;
     Ok(if view.generation == Generation::default() {
         NetworkConfig::Unknown
     } else {
+        executor.local_data().protect_volumes(&view.claims);
         NetworkConfig::Member(MemberConfig::from_view(node, &view))
     })
 }

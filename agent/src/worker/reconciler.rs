@@ -3,6 +3,7 @@
 use super::{
     RunningTask, WorkerConfig, WorkerError,
     actor::{Actor, ActorContext, Report, Template},
+    copies::{NodeCopies, written_data},
     former_nodes::remove_former_containers,
     record::TaskRecord,
     record_store::RecordStore,
@@ -59,7 +60,7 @@ pub(super) struct Reconciler {
     tasks: BTreeMap<TaskId, TaskEntry>,
     actors: JoinSet<()>,
     actor_tasks: HashMap<LoopId, TaskId>,
-    context: ActorContext,
+    pub(super) context: ActorContext,
     reports: mpsc::Receiver<Report>,
     engine_updates_rx: mpsc::Receiver<EngineUpdate>,
     list_now: Arc<Notify>,
@@ -75,6 +76,7 @@ pub(super) struct Reconciler {
     /// Each removal returns its orphan, and whether it succeeded.
     removals: JoinSet<(ListedContainer, bool)>,
     removing: BTreeSet<ContainerId>,
+    /// Also holds the monitor of the copies.
     cleanups: JoinSet<()>,
     process_exits: JoinSet<(TaskId, i64)>,
     /// The time of the next flush, or of the next attempt to reopen the store.
@@ -118,6 +120,7 @@ impl Reconciler {
         let mut cleanups = JoinSet::new();
         cleanups.spawn(remove_former_containers(Arc::clone(&executor), node_id, engine.clone(), former_stopped_tx));
         let context = ActorContext {
+            copies: NodeCopies::start(Arc::clone(&executor), &mut cleanups),
             executor,
             node_id,
             prefer_offline_images,
@@ -269,6 +272,7 @@ impl Reconciler {
             let recorded = record.status.state;
             self.add(id, record, None, TaskGoal::Removed, recorded);
         }
+        self.publish_claims();
         self.update_group_roles();
         for id in self.tasks.keys().copied().collect::<Vec<_>>() {
             self.start_actor(id, Observation::Unknown);
@@ -277,6 +281,7 @@ impl Reconciler {
 
     fn assign(&mut self, mut assign: Assignment) -> Result<(), AssignmentError> {
         let complete = assign.from.is_none();
+        let has_claims = assign.claims.is_some();
         let payloads = std::mem::take(&mut assign.payloads);
         let mut view = self.view.clone();
         let mut applied = view.apply(assign)?;
@@ -285,6 +290,9 @@ impl Reconciler {
         self.payloads.send_if_modified(|held| held.apply(complete, payloads));
         // Comes before any actor starts, so that the networks exist when a container needs them.
         self.publish_networks(complete || applied.changes_tasks());
+        if complete || has_claims || applied.changes_tasks() {
+            self.publish_claims();
+        }
         self.generation.send_replace(self.view.generation);
         if !complete && !applied.changes_tasks() {
             return Ok(());
@@ -337,7 +345,10 @@ impl Reconciler {
         Some(if is_fresh { Observation::Missing } else { Observation::Unknown })
     }
 
-    fn add(&mut self, id: TaskId, record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
+    fn add(&mut self, id: TaskId, mut record: TaskRecord, template: Template, goal: TaskGoal, recorded: TaskState) {
+        if let Some((task, spec)) = &template {
+            record.written_data.get_or_insert_with(|| written_data(task, spec, &self.view));
+        }
         self.has_sidecars |= record.primary.is_some();
         let mut entry = TaskEntry::new(record, template, goal, recorded);
         entry.watch_process(&*self.context.executor, &mut self.process_exits);
@@ -391,6 +402,7 @@ impl Reconciler {
                 let saved = self.records.save_record(id, &entry.record);
                 self.schedule_flush(saved);
                 if has_ended {
+                    self.publish_claims();
                     self.update_start_permissions();
                 }
                 if is_interim {
@@ -403,6 +415,7 @@ impl Reconciler {
                 self.tasks.remove(&id);
                 self.schedule_flush(self.records.delete_record(id));
                 self.listed_as_running.iter_mut().for_each(|running| running.retain(|task| *task != id));
+                self.publish_claims();
                 // The task may have been assigned again during its removal.
                 if let Some(observed) = self.add_assigned(id) {
                     self.start_actor(id, observed);
@@ -439,8 +452,9 @@ impl Reconciler {
                 let Some(entry) = self.tasks.get(&task) else {
                     return;
                 };
-                // The managers may give up the task and reassign its devices before the next list.
-                if matches!(kind, ContainerEventKind::Started) && !entry.record.devices.is_empty() {
+                // The managers may give up the task and reassign its devices or its data before the next list.
+                let has_data = entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
+                if matches!(kind, ContainerEventKind::Started) && (has_data || !entry.record.devices.is_empty()) {
                     self.listed_as_running.iter_mut().for_each(|running| running.extend([task]));
                 }
                 let state = entry.record.status.state;

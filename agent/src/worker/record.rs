@@ -2,7 +2,7 @@
 
 use crate::executor::{Container, ContainerId, Health, Phase, container_config};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
 use swarm_types::{ContainerStatus, NodeId, PortProtocol, PortStatus, TaskId, TaskState, TaskStatus, Timestamp, host_access::held_devices};
 
@@ -36,6 +36,9 @@ pub(crate) struct TaskRecord {
     /// The devices that no other task may have at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) devices: Vec<String>,
+    /// The volumes and paths that the task writes. The reconciler sets them, except in a record of 0.1.0 whose template is gone.
+    #[serde(default)]
+    pub(crate) written_data: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -63,6 +66,7 @@ impl TaskRecord {
             stale_socket: false,
             primary: task.primary,
             primary_pid: None,
+            written_data: None,
             name: container_config::container_name(task, shared, node_id),
             grace: spec.map(container_config::stop_grace).unwrap_or_default(),
             devices: held_devices(&task.generic_resources).cloned().collect(),

@@ -84,6 +84,7 @@ const ENDPOINT: &str = "endpoint/";
 const SERVICE: &str = "service/";
 const ROUTED_TASK: &str = "routed-task/";
 const DATA_PATH_NODES: &str = "data-path-nodes";
+const CLAIMS: &str = "claims";
 const HOSTS: &str = "hosts";
 const DATA_PATH_PORT: &str = "data-path-port";
 
@@ -159,6 +160,9 @@ impl RecordStore {
             }
         }
         save_networks(&mut batch, &old.networks, &new.networks)?;
+        if !Arc::ptr_eq(&old.claims, &new.claims) && old.claims != new.claims {
+            batch.insert(CLAIMS, encode(&new.claims)?);
+        }
         batch.insert(GENERATION, encode(&new.generation)?);
         Ok(db.apply_batch(batch)?)
     }
@@ -211,6 +215,7 @@ impl Disk {
             specs: self.values::<Arc<SharedSpec>>(SPEC)?.map(|s| (s.id, s)).collect(),
             tasks: Arc::new(self.values::<AssignedTask>(TASK)?.map(|t| (t.id, t)).collect()),
             networks: self.load_networks()?,
+            claims: self.value(CLAIMS)?.unwrap_or_default(),
         };
         if let Some(task) = view.tasks.values().find(|task| !view.specs.contains_key(&task.spec)) {
             return Err(LoadError::Corrupt(format!("the template of task {} is missing", task.id)));

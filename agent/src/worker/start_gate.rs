@@ -1,16 +1,19 @@
 //! Decides whether a task may start, or must wait for a container that is being stopped. Performs no I/O.
 //!
 //! The managers cannot order the two after a partition or a restore, because they have given up the old task or never knew it.
+//! No stop waits for a start, not even that of a sidecar or its primary, so the gate cannot deadlock.
 
 use super::record::{HostPort, TaskRecord};
 use std::collections::BTreeSet;
 
-/// The slots, host ports and devices of the tasks that are being stopped. The old task of a start-first update is not among them.
+/// The slots, host ports, devices and data of the tasks that are being stopped. The old task of a start-first update is not among them.
 #[derive(Default)]
 pub(super) struct StartGate<'a> {
     slots: BTreeSet<&'a str>,
     ports: BTreeSet<HostPort>,
     devices: BTreeSet<&'a String>,
+    data: BTreeSet<&'a String>,
+    has_unknown_data: bool,
 }
 
 impl<'a> StartGate<'a> {
@@ -20,14 +23,17 @@ impl<'a> StartGate<'a> {
             gate.slots.insert(slot_name(record));
             gate.ports.extend(record.held_ports());
             gate.devices.extend(&record.devices);
+            gate.data.extend(record.written_data.iter().flatten());
+            gate.has_unknown_data |= record.written_data.is_none();
         }
         gate
     }
 
-    pub(super) fn admits(&self, record: &TaskRecord) -> bool {
+    pub(super) fn admits<'n>(&self, record: &TaskRecord, mut exclusive_data: impl Iterator<Item = &'n String>) -> bool {
         !self.slots.contains(slot_name(record))
             && !record.host_ports.iter().any(|port| self.ports.contains(port))
             && !record.devices.iter().any(|device| self.devices.contains(device))
+            && !exclusive_data.any(|name| self.has_unknown_data || self.data.contains(name))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lets the session drive the worker.
 
-use super::WorkerHandle;
+use super::{WorkerHandle, copies::PendingReports};
 use crate::session::TaskWorker;
 use swarm_protocol::{Assignment, Generation, StatusReport};
 use tokio::sync::watch;
@@ -16,6 +16,10 @@ impl TaskWorker for WorkerHandle {
 
     fn reports_changed(&self) -> watch::Receiver<u64> {
         Self::reports_changed(self)
+    }
+
+    fn copy_reports(&self) -> watch::Receiver<PendingReports> {
+        self.copy_reports_rx.clone()
     }
 
     async fn unreported(&self) -> Vec<StatusReport> {

@@ -10,6 +10,7 @@ use swarm_protocol::{AssignedTask, PayloadDelta, SharedSpec};
 use swarm_types::{ContainerSpec, EndpointSpec, PortConfig, PublishMode, SpecId, TaskId, TaskSpec, TaskState, TaskStatus};
 use tempfile::TempDir;
 
+mod copies;
 mod losses;
 mod predecessors;
 mod sidecars;
@@ -83,6 +84,7 @@ impl Fixture {
             tasks: tasks.to_vec(),
             removed: vec![],
             specs_removed: vec![],
+            claims: None,
             networks: swarm_protocol::NetworkDelta::default(),
             payloads,
         };
@@ -234,6 +236,7 @@ async fn a_bad_template_rejects_the_task() {
         tasks: vec![task(1)],
         removed: vec![],
         specs_removed: vec![],
+        claims: None,
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     };
@@ -484,6 +487,7 @@ async fn assignments_that_do_not_fit_change_nothing() {
         tasks: vec![],
         removed: vec![task(1).id],
         specs_removed: vec![],
+        claims: None,
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     };

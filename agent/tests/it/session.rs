@@ -134,6 +134,7 @@ fn assign(from: Option<u64>, generation: u64) -> FromManager {
         tasks: vec![],
         removed: vec![],
         specs_removed: vec![],
+        claims: None,
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     }))

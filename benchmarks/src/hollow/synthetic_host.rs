@@ -95,6 +95,10 @@ impl<T: TaskWorker> TaskWorker for ObservedWorker<T> {
         self.worker.reports_changed()
     }
 
+    fn copy_reports(&self) -> watch::Receiver<std::collections::BTreeMap<String, swarm_types::claims::CopyReport>> {
+        self.worker.copy_reports()
+    }
+
     async fn unreported(&self) -> Vec<StatusReport> {
         self.worker.unreported().await
     }

@@ -11,7 +11,8 @@ use crate::volume::moves::{follow_move, start_move};
 use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use swarm_client::paths;
-use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, volumes::VolumeUse};
+use swarm_types::volumes::{DrainWarning, VolumeUse};
+use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, claims::is_bind_path};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DrainArgs {
@@ -36,30 +37,37 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     wait_until_empty(id, name, cli).await
 }
 
+/// Skips the binds. The moves and the preview of the drain name them.
 pub(crate) async fn move_volumes(node: NodeId, cli: &Cli) -> CliResult {
     let mut moved = BTreeSet::new();
-    while let Some(next) = read_volume_uses(node, cli).await?.into_iter().find(|used| !moved.contains(&used.volume)) {
-        let status = start_move(&next.volume, node.as_str(), "", cli).await?;
-        moved.extend(status.volumes.iter().cloned());
-        follow_move(status, cli).await?;
+    while let Some(next) =
+        read_volume_uses(node, cli).await?.into_iter().find(|it| !is_bind_path(&it.volume) && !moved.contains(&it.volume))
+    {
+        let started = start_move(&next.volume, node.as_str(), "", cli).await?;
+        moved.extend(started.status.volumes.iter().cloned());
+        follow_move(started, cli).await?;
     }
     Ok(())
 }
 
 pub(super) async fn warn_of_volumes(node: NodeId, cli: &Cli) -> CliResult {
-    let text = cli.api.find_permitted_text(&format!("{}?node={node}&limit=0", paths::read_summary("drain"))).await?;
+    let text = cli.api.find_permitted_text(&format!("{}?node={node}&limit=0&containers=1", paths::read_summary("drain"))).await?;
     let preview: serde_json::Value = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
     let warnings: Vec<_> = match preview["Warnings"].as_array() {
-        Some(warnings) => warnings.iter().filter_map(|warning| warning.as_str().map(str::to_owned)).collect(),
-        // The preview of 0.1 has no warnings.
-        None => read_volume_uses(node, cli).await?.iter().map(VolumeUse::describe_drain).collect(),
+        Some(warnings) => warnings.iter().filter_map(|warning| warning["Text"].as_str().map(str::to_owned)).collect(),
+        None => describe_volume_uses(node, cli).await?.into_iter().map(|warning| warning.text).collect(),
     };
     warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
     Ok(())
 }
 
+/// Replaces the warnings that the preview of 0.1 lacks.
+pub(crate) async fn describe_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<DrainWarning>> {
+    Ok(read_volume_uses(node, cli).await?.iter().map(|used| used.describe_drain(vec![used.slot_name()], Some(!used.sticky))).collect())
+}
+
 /// Docker lacks the endpoint.
-pub(crate) async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
+async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> {
     Ok(cli.api.find(&format!("{}?node={node}", paths::LIST_VOLUME_USES)).await?.unwrap_or_default())
 }
 

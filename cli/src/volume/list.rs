@@ -10,6 +10,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row, human, natural};
+use swarm_types::claims::is_bind_path;
 
 const HOST_FORMATS: Formats = Formats {
     table: "table {{.Driver}}\t{{.Name}}",
@@ -65,6 +66,7 @@ pub(super) async fn ls(LsArgs { flags, local }: &LsArgs, cli: &Cli) -> CliResult
     };
     list.warnings.iter().flatten().for_each(|warning| warn(&format!("WARNING: {warning}")));
     let mut volumes = list.volumes.unwrap_or_default();
+    volumes.retain(|volume| !flags.is_quiet() || !is_bind_path(&volume.name));
     volumes.sort_by(|a, b| natural::compare(&a.name, &b.name));
     volumes.dedup_by(|a, b| flags.is_quiet() && a.name == b.name);
     let header = Header::new([

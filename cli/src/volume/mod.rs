@@ -15,6 +15,7 @@ use crate::render::inspect::{InspectFormat, InspectOutput};
 use crate::render::list::INSPECT_FORMAT_HELP;
 use crate::service::flags::parse;
 use swarm_client::paths;
+use swarm_types::claims::is_bind_path;
 
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum VolumeCommand {
@@ -110,6 +111,9 @@ pub(crate) async fn run(command: VolumeCommand, invocation: &Invocation, cli: &C
         }
         VolumeCommand::Rm { force, node, volumes } => {
             invocation.at_least_one_arg(&volumes)?;
+            if let Some((node, path)) = node.as_ref().zip(volumes.iter().find(|name| is_bind_path(name))) {
+                return Err(format!("{path} is a path of its host: drop its record with `swarm volume forget --node {node} {path}`").into());
+            }
             let (path_of, query): (fn(&str) -> String, _) = match node {
                 Some(node) => (paths::remove_volume_copy, format!("&node={}", escape(&cli.api.resolve_self(&node).await?))),
                 None => (|name| format!("/volumes/{}", escape(name)), String::new()),

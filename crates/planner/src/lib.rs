@@ -54,8 +54,8 @@ pub use allocator::networks::{CreateNetworkError, NetworkInUse, new_network, rem
 pub use attachments::{AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network, detach_containers};
 pub use autoscale::{Autoscaler, TaskSample, UsageSample, autoscale_status, autoscaled_count, restored_count, scaled_service};
 pub use canary::{
-    CanaryError, CanaryJudge, ProxyReport, canary_count, canary_policy, canary_share, canary_status, canary_tasks, check_canary_spec,
-    check_canary_update, promote_canary,
+    CanaryError, CanaryJudge, ProxyReport, canary_count, canary_policy, canary_share, canary_status, canary_tasks, check_canary_sidecars,
+    check_canary_spec, check_canary_update, promote_canary,
 };
 pub use commands::{
     NODE_DELETED, NoPreviousSpec, new_service, new_service_with, remove_node, remove_service, rollback_service, set_registry_auth,
@@ -75,7 +75,7 @@ pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, 
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
-pub use scheduler::placement_preview::preview_placement;
+pub use scheduler::placement_preview::{PlacementForecast, preview_placement};
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};
 pub use sidecars::specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_sidecar};
@@ -87,9 +87,12 @@ pub use status_text::{Filter, TaskError, has_failed_update};
 pub use task_reports::{ReportError, ReportOutcome, bounded_status, record_statuses};
 pub use volume_moves::{cancel_move, end_copy_pass, start_move};
 pub use volumes::commands::{VolumeError, adopt_slot_volume, adopt_volume, forget_volume};
-pub use volumes::mounts::{is_sticky, volume_users};
-pub use volumes::queries::{
-    UnresolvedVolume, awaits_volumes, check_sticky_spec, existing_volumes, move_status, volume_uses, volume_warning,
+pub use volumes::conditions::{
+    UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies, unsettled_copies,
 };
+pub use volumes::mounts::{awaits_volumes, group_claims, has_anonymous_data, is_sticky, volume_users};
+pub use volumes::queries::{move_status, volume_uses};
 pub use volumes::upkeep::{UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search, volumes_to_search};
+pub use volumes::warnings::{UnresolvedVolume, check_sticky_spec, contested_sticky_data, volume_warning};
+pub use volumes::writers::{contested_data, exclusive_data};
 pub use waiting::{SLOW_START, is_restart, is_slow_start, waiting_reason};

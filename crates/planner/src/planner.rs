@@ -10,7 +10,7 @@ use crate::{
     orchestrator::{causes::volume_move::advance_moves, orphans::evictions, reconcile_service},
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
     planning_pass::PlanningPass,
-    predicates::is_drained,
+    predicates::{is_drained, is_on_node},
     scheduler::{
         claims::claim_nodes,
         schedule,
@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{Change, Event, Key, Node, Object, Service, State, Task};
-use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp, Version, volumes::has_local_data};
+use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, TaskState, Timestamp, Version, claims::DataClaim};
 
 /// Runs passes and caches what it derives from the state.
 ///
@@ -113,6 +113,7 @@ impl Planner {
         let mut specs_gone = Vec::new();
         for event in events {
             mark_groups(&mut self.dirty_set, state, event);
+            self.mark_next_writers(event, state);
             match (&event.key, &event.old, &event.new) {
                 (Key::Task(_), old, new) => {
                     self.observe_task(old.as_ref().and_then(Object::as_task), new.as_ref().and_then(Object::as_task))
@@ -146,7 +147,6 @@ impl Planner {
                     | Key::ServiceHistory(_)
                     | Key::User(_)
                     | Key::BrowserSession(_)
-                    | Key::Stack(_)
                     | Key::StackRevision(_)
                     | Key::StackPolicy(_)
                     | Key::AuditRecord,
@@ -154,6 +154,8 @@ impl Planner {
                 ) => {}
                 // A network change affects only tasks that wait for an address. The scheduler retries them when the loads change.
                 (Key::Network(_), ..) => self.loads.set_changed(),
+                // The later services of a deployment may share the data of a pending task.
+                (Key::Stack(_), ..) => self.loads.set_changed(),
             }
         }
         // Templates go last, because the loads needed them to subtract the tasks that the same entry deleted.
@@ -257,6 +259,28 @@ impl Planner {
         Plan { changes, next_pass_in: Some(Duration::ZERO), placement_failures: Vec::new() }
     }
 
+    /// A task that is ready may wait for the task of another service that writes its data.
+    fn mark_next_writers(&mut self, event: &Event, state: &State) {
+        let has_data = |spec: SpecId| {
+            self.templates.get(spec).is_some_and(|it| it.spec.template.container_spec.iter().any(|it| !it.mounts.is_empty()))
+        };
+        let nodes: BTreeSet<NodeId> = match (&event.old, &event.new) {
+            _ if state.volumes().iter().len() == 0 => return,
+            (Some(Object::Task(old)), _) if is_on_node(old) && has_data(old.spec) => old.node_id.into_iter().collect(),
+            (Some(Object::Service(old)), Some(Object::Service(new))) if old.current != new.current => {
+                self.loads.of_service(new.id).map(|(node, _)| node).collect()
+            }
+            (Some(Object::Stack(old)), _) => {
+                let services = old.deployment.steps.iter().filter_map(|step| step.baseline).chain(old.deployment.prune.values().copied());
+                services.flat_map(|service| self.loads.of_service(service.id)).map(|(node, _)| node).collect()
+            }
+            _ => return,
+        };
+        for task in nodes.into_iter().flat_map(|node| state.tasks_of_node(node)).filter(|task| task.desired_state == TaskState::Ready) {
+            task.service_id.into_iter().for_each(|service| self.dirty_set.mark_slot(service, SlotKey::of(task)));
+        }
+    }
+
     fn observe_task(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
         self.replace_task(old, new);
         if let Some(new) = new {
@@ -301,7 +325,7 @@ impl Planner {
 
     fn observe_service(&mut self, id: ServiceId, old: Option<&Arc<Service>>, new: Option<&Arc<Service>>) {
         set_membership(&mut self.globals, id, new.is_some_and(|s| s.current.spec.mode.is_global()));
-        if [old, new].into_iter().flatten().any(|service| has_local_data(&service.current.spec.task_template)) {
+        if [old, new].into_iter().flatten().any(|service| DataClaim::of_spec(&service.current.spec).any(DataClaim::has_home)) {
             // The service may bind another one that shares a volume.
             self.loads.set_changed();
         }

@@ -10,7 +10,7 @@ use crate::{
     revisions::record_revision,
     slots::{ServiceView, SlotKey},
     specs::template::{Template, Templates},
-    volumes::records::VolumeRecords,
+    volumes::{records::VolumeRecords, writers::explain_former_writer},
 };
 use smallvec::SmallVec;
 use std::{
@@ -221,6 +221,16 @@ impl<'a> PlanningPass<'a> {
 
     pub(crate) fn template(&self, id: SpecId) -> Option<&'a Arc<Template>> {
         self.templates.get(id)
+    }
+
+    /// See [`explain_former_writer`].
+    pub(crate) fn explain_former_writer(&self, task: &Task, node: NodeId) -> Option<String> {
+        let of_others = self
+            .slots
+            .iter()
+            .filter(|(service, _)| Some(**service) != task.service_id && self.loads.of_service_on(**service, node).all > 0);
+        let drafts = of_others.flat_map(|(_, slots)| slots.values().flatten()).filter_map(|draft| draft.new.as_deref());
+        explain_former_writer(self.state, drafts, self.service(task.service_id?)?, task, node)
     }
 
     /// Returns the changes in order and restores the loads. Changed slots and services stay dirty, in case the batch fails.

@@ -85,6 +85,11 @@ pub(crate) fn may_run_tasks(node: Option<&Node>) -> bool {
     node.is_some_and(|n| n.api.status.state != NodeState::Down && n.api.spec.availability != Availability::Drain)
 }
 
+/// Whether the node accepts new tasks, or has only lost its session or its engine for now.
+pub(crate) fn may_become_ready(node: &Node) -> bool {
+    node.api.status.state != NodeState::Down && node.api.spec.availability == Availability::Active
+}
+
 /// Whether the node accepts new tasks.
 pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
@@ -110,9 +115,4 @@ fn is_on_ingress(template: &TaskSpec, endpoint: Option<&EndpointSpec>, labels: &
 
 pub(crate) fn is_ingress_port(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Ingress
-}
-
-/// Whether the task has data that its successor does not get. Only the agent sees a `VOLUME` of the image.
-pub(crate) fn has_anonymous_volume(task: &Task) -> bool {
-    is_live(task) && task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume)
 }

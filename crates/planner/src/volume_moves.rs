@@ -4,14 +4,14 @@ use crate::{
     predicates::{is_live, is_ready},
     scheduler::volumes::TargetCheck,
     volumes::{
-        commands::{VolumeError, idle_volume, select_copy, transfer_slots},
-        mounts::{group_users, slot_volumes},
+        commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
+        mounts::{group_users, slot_data},
         records::VolumeRecords,
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, CopyState, Node, Object, State, Task, VolumeMove};
-use swarm_types::{IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, volumes::MovePhase};
+use swarm_types::{IdSource, NodeId, NodeState, TaskId, Timestamp, Version, VolumeMoveId, claims::is_bind_path, volumes::MovePhase};
 
 /// Each move passes its data through the leader. A further one is refused.
 const ACTIVE_MOVES_MAX: usize = 8;
@@ -29,8 +29,14 @@ pub fn start_move(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<(VolumeMove, Vec<Change>), VolumeError> {
+    if is_bind_path(name) {
+        return Err(VolumeError::Bind(name.to_owned()));
+    }
     let volume = idle_volume(state, name)?;
-    let source = select_copy(state, volume, from, "from")?;
+    let source = match &Vec::from_iter(volume.current_copies().filter(|(id, _)| target.is_some_and(|target| target.id() != *id)))[..] {
+        [(id, _)] if from.is_empty() => *id,
+        _ => select_copy(state, volume, from, "from")?,
+    };
     if state.node(source).is_none_or(|node| node.api.status.state != NodeState::Ready) {
         return Err(VolumeError::NotReady(volume.copies[&source].hostname.clone()));
     }
@@ -39,9 +45,14 @@ pub fn start_move(
     }
     let (volumes, successors) = moving_group(state, name, source, now)?;
     require_no_global_user(state, &volumes, source)?;
+    let mut copies = volumes.iter().filter_map(|name| Some((name, state.volumes().named(name)?.copies.get(&source)?)));
+    if let Some((cause, advice)) = copies.find_map(|(name, copy)| copy.condition.explain(name, &copy.hostname)) {
+        return Err(VolumeError::Unusable(cause, advice));
+    }
     let mut placement = TargetCheck::new(state);
     let candidates = placement.nodes_by_load();
-    let mut check = |node: &Node| check_target(state, &volumes, node).and_then(|()| placement.check(&successors, node));
+    let mut check =
+        |node: &Node| check_target(state, &volumes, target.map(|_| source), node).and_then(|()| placement.check(&successors, node));
     let target = match target {
         Some(target) if target.id() == source => {
             return Err(VolumeError::Occupied { volume: name.to_owned(), node: state.hostname(source) });
@@ -50,7 +61,9 @@ pub fn start_move(
         None => candidates.into_iter().find(|node| check(node).is_ok()).ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
     };
     // The clock keeps the attempts in order after the restore of an older state.
-    let by_clock = u64::try_from(now.since(Timestamp::default()).as_millis()).unwrap_or_default();
+    let millis = |at: Timestamp| u64::try_from(at.since(Timestamp::default()).as_millis()).unwrap_or_default();
+    let known = volumes.iter().filter_map(|name| state.volumes().named(name)).flat_map(|volume| volume.copies.values());
+    let by_clock = known.map(|copy| millis(copy.recorded_at) + 1).fold(millis(now), u64::max);
     let volume_move = VolumeMove {
         id: VolumeMoveId::from_random(ids.random()),
         version: Version::default(),
@@ -64,8 +77,6 @@ pub fn start_move(
         started_at: now,
     };
     let mut records = VolumeRecords::new(state);
-    // Even a failed move must not let a task continue without its data.
-    volume_move.volumes.iter().for_each(|name| records.edit(name).is_pinned = true);
     records.put_move(volume_move.clone());
     let mut changes = records.changes();
     let mut ended: Vec<_> = state.volumes().moves().filter(|earlier| earlier.phase.is_terminal()).collect();
@@ -77,7 +88,10 @@ pub fn start_move(
 /// Returns the volumes that must move together, and a model of each task that the target must run.
 fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Result<(BTreeSet<String>, Vec<Task>), VolumeError> {
     let is_on_source =
-        |name: &String| state.volumes().named(name).is_some_and(|volume| volume.current_copies().any(|(id, _)| id == source));
+        |name: &String| !is_bind_path(name) && state.volumes().named(name).is_some_and(|volume| volume.homes().any(|(id, _)| id == source));
+    if !is_on_source(&name.to_owned()) {
+        return Err(VolumeError::Unusable(format!("volume {name} is on network storage"), "its tasks can run on any node".to_owned()));
+    }
     let mut volumes = BTreeSet::new();
     let mut slots = BTreeSet::new();
     let mut unvisited = vec![name.to_owned()];
@@ -85,12 +99,16 @@ fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Re
         if !is_on_source(&name) || !volumes.insert(name.clone()) {
             continue;
         }
-        for (service, numbers) in &idle_volume(state, &name)?.copies[&source].slots {
+        let copy = &idle_volume(state, &name)?.copies[&source];
+        if let Some((left, service)) = copy.left_by.as_ref().and_then(|left| Some((left, state.service_named(&left.service)?))) {
+            unvisited.extend(slot_data(state, service.current.template, left.slot.unwrap_or(1)));
+        }
+        for (service, numbers) in &copy.slots {
             let Some(service) = state.service_named(service) else { continue };
             let spec = service.stable().unwrap_or(&service.current).template;
             let live: BTreeSet<u64> = state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot).collect();
             for slot in numbers.iter().copied().chain(service.job.map(|_| 1)) {
-                let mounted = slot_volumes(state, spec, slot);
+                let mounted = slot_data(state, spec, slot);
                 if mounted.contains(&name) {
                     unvisited.extend(mounted);
                     slots.extend((live.contains(&slot) || service.job.is_some()).then_some((service.id, slot, spec)));
@@ -102,11 +120,18 @@ fn moving_group(state: &State, name: &str, source: NodeId, now: Timestamp) -> Re
     Ok((volumes, slots.into_iter().map(model).collect()))
 }
 
-fn check_target(state: &State, volumes: &BTreeSet<String>, target: &Node) -> Result<(), VolumeError> {
+/// With a `source`, the target may have a copy on which only the slot that has left the source has started.
+fn check_target(state: &State, volumes: &BTreeSet<String>, source: Option<NodeId>, target: &Node) -> Result<(), VolumeError> {
     let node = target.api.description.hostname.clone();
-    let mut records = volumes.iter().filter_map(|name| state.volumes().named(name));
-    if let Some(volume) = records.find(|volume| volume.state_on(target.id()).is_some_and(|state| state != CopyState::Kept)) {
-        return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
+    for volume in volumes.iter().filter_map(|name| state.volumes().named(name)) {
+        let Some(present) = volume.copies.get(&target.id()).filter(|copy| copy.state != CopyState::Kept) else { continue };
+        let is_of_left_slot = |source: &NodeId| {
+            let left = volume.copies[source].left_by.as_ref();
+            left.is_some_and(|left| present.slots.get(&left.service).is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot)))
+        };
+        let source =
+            source.filter(is_of_left_slot).ok_or_else(|| VolumeError::Occupied { volume: volume.name.clone(), node: node.clone() })?;
+        require_no_sibling(volume, source, target)?;
     }
     if is_ready(target) { require_no_global_user(state, volumes, target.id()) } else { Err(VolumeError::Unavailable(node)) }
 }

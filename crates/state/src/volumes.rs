@@ -8,9 +8,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_types::{NodeId, Timestamp, Version, VolumeId, VolumeMoveId, volumes::MovePhase};
+use swarm_types::{NodeId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition, volumes::MovePhase};
 
-/// The local volumes with one name.
+/// The local volumes with one name, or the binds with one path.
 ///
 /// Invariant: a slot is listed in at most one copy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Volume {
     pub copies: BTreeMap<NodeId, VolumeCopy>,
     /// Whether the operator has chosen the node. The volume then binds its users even if they are not sticky.
     pub is_pinned: bool,
-    /// The name of a user with the sticky label. It still binds the other users after its removal, because a client may create them first.
+    /// The name of a user with the sticky label. It outlives the label and the service. Only the value `false` clears it.
     pub sticky_service: Option<String>,
     /// Set until the move has ended.
     pub move_id: Option<VolumeMoveId>,
@@ -40,6 +40,20 @@ pub struct VolumeCopy {
     pub slots: BTreeMap<String, BTreeSet<u64>>,
     /// The record knows the outcome of each move that has copied this volume until then.
     pub recorded_at: Timestamp,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub condition: CopyCondition,
+    /// Stays until the slot returns or the operator settles it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_by: Option<Departure>,
+}
+
+/// The start of a slot on another node than that of its data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub service: String,
+    /// `None` for a job.
+    pub slot: Option<u64>,
+    pub at: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +109,12 @@ impl Volume {
         self.copies.iter().filter(|(_, copy)| copy.state != CopyState::Kept).map(|(node, copy)| (*node, copy))
     }
 
+    /// Returns the current copies that tie a task to their node. The path of a bind may be missing until a task has run there.
+    pub fn homes(&self) -> impl Iterator<Item = (NodeId, &VolumeCopy)> {
+        let exists = |copy: &VolumeCopy| copy.state == CopyState::InUse || !swarm_types::claims::is_bind_path(&self.name);
+        self.current_copies().filter(move |(_, copy)| copy.condition != CopyCondition::Exempt && exists(copy))
+    }
+
     #[must_use]
     pub fn state_on(&self, node: NodeId) -> Option<CopyState> {
         self.copies.get(&node).map(|copy| copy.state)
@@ -104,12 +124,36 @@ impl Volume {
 impl VolumeCopy {
     #[must_use]
     pub fn new(node: &Node, state: CopyState, now: Timestamp) -> Self {
-        Self { hostname: node.api.description.hostname.clone(), state, slots: BTreeMap::new(), recorded_at: now }
+        Self {
+            hostname: node.api.description.hostname.clone(),
+            state,
+            slots: BTreeMap::new(),
+            recorded_at: now,
+            condition: CopyCondition::Unchecked,
+            left_by: None,
+        }
+    }
+
+    /// Returns the word with which the lists mark a copy that needs the operator.
+    #[must_use]
+    pub fn problem(&self) -> Option<&'static str> {
+        match self.condition {
+            _ if self.state == CopyState::Kept => None,
+            CopyCondition::Lost => Some("lost"),
+            CopyCondition::Superseded(_) => Some("outdated"),
+            CopyCondition::Empty | CopyCondition::Exempt => None,
+            CopyCondition::Unchecked | CopyCondition::Present => self.left_by.as_ref().map(|_| "left behind"),
+        }
     }
 
     #[must_use]
     pub fn has_slot(&self, service: &str, slot: u64) -> bool {
         self.slots.get(service).is_some_and(|slots| slots.contains(&slot))
+    }
+
+    #[must_use]
+    pub fn is_left_by(&self, service: &str, slot: Option<u64>) -> bool {
+        self.left_by.as_ref().is_some_and(|left| left.service == service && left.slot == slot)
     }
 }
 

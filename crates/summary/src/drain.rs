@@ -1,13 +1,17 @@
-//! Previews a drain: where the tasks go, and which data stays behind.
+//! Previews a drain: where the tasks go, and which data stays behind. No client has a check of its own.
 
 use crate::{NaturalOrder, Page, Parameters, SummaryError, tasks::task_name};
 use serde::Serialize;
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
-use swarm_planner::{DrainOutcome, preview_drain, volume_uses};
+use swarm_planner::{DrainOutcome, has_anonymous_data, preview_drain, volume_uses};
+use swarm_state::{State, Task};
 use swarm_types::{
+    NodeId, ServiceSpec,
     access::Right,
-    volumes::{VolumeUse, anonymous_volume_targets, data_bind_sources},
+    claims::{DataClaim, Storage},
+    limits::truncate_status_text,
+    volumes::{DrainWarning, DrainWarningKind, VolumeUse, expand_source, sticky_label},
 };
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -16,8 +20,21 @@ pub struct DrainPreview {
     /// The tasks that would wait come first.
     #[serde(flatten)]
     page: Page<DrainMove>,
-    /// The data that the tasks of all pages leave behind. The managers do not know the anonymous volumes that an image declares.
-    warnings: Vec<String>,
+    /// Covers the tasks of all pages.
+    warnings: Vec<DrainWarning>,
+}
+
+impl DrainPreview {
+    /// Takes the names of the node's running standalone containers, or the reason why they are unknown.
+    pub fn add_containers(&mut self, host: &str, names: Result<Vec<String>, String>) {
+        let mut text = match names {
+            Ok(names) if names.is_empty() => return,
+            Ok(names) => format!("these standalone containers stay on {host}: {}", names.join(", ")),
+            Err(reason) => format!("could not list the standalone containers that stay on {host}: {reason}"),
+        };
+        truncate_status_text(&mut text);
+        self.warnings.push(DrainWarning { kind: DrainWarningKind::Containers, name: String::new(), tasks: Vec::new(), text });
+    }
 }
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -37,14 +54,7 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     let node = resolve::node(view, parameters.require("node")?)?;
     let moves: Vec<_> =
         preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
-    let uses = volume_uses(state, state.services().map(|service| &**service), Some(node.id()));
-    let mut warnings: Vec<_> = uses.iter().map(VolumeUse::describe_drain).collect();
-    for (name, task, outcome) in &moves {
-        let Some(spec) = state.spec(task.spec) else { continue };
-        let binds = data_bind_sources(&spec.template).filter(|_| matches!(outcome, DrainOutcome::Moves(_)));
-        warnings.extend(binds.map(|source| format!("{name} starts on another node without the files in {source}")));
-        warnings.extend(anonymous_volume_targets(&spec.template).map(|target| format!("{name} loses its anonymous volume at {target}")));
-    }
+    let warnings = describe_data(state, node.id(), &moves);
     let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
     let page = parameters
         .sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
@@ -58,4 +68,51 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
     Ok(DrainPreview { page, warnings })
+}
+
+fn describe_data(state: &State, node: NodeId, moves: &[(String, &Task, DrainOutcome)]) -> Vec<DrainWarning> {
+    let mut warnings = Vec::new();
+    for used in volume_uses(state, state.services().map(|service| &**service), Some(node)) {
+        let is_in_slot =
+            |task: &Task| [0, task.slot].contains(&used.slot) && find_specs(state, task).is_some_and(|[_, it]| it.name == used.service);
+        let rows = Vec::from_iter(moves.iter().filter(|(_, task, _)| is_in_slot(task)));
+        let is_moved = rows.iter().map(|(.., outcome)| matches!(outcome, DrainOutcome::Moves(_))).max();
+        warnings.push(used.describe_drain(rows.iter().map(|(name, ..)| name.clone()).collect(), is_moved));
+    }
+    for (name, task, outcome) in moves {
+        let Some([spec, owner]) = find_specs(state, task) else { continue };
+        if owner.mode.is_global() || [spec, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false)) {
+            continue;
+        }
+        for volume in find_unrecorded_data(state, node, task, spec).into_iter().filter(|_| matches!(outcome, DrainOutcome::Moves(_))) {
+            let used = VolumeUse { volume, service: spec.name.clone(), slot: task.slot, node: state.hostname(node), sticky: false };
+            warnings.push(used.describe_drain(vec![name.clone()], Some(true)));
+        }
+        let is_scratch = owner.mode.is_job() || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
+        if !is_scratch && has_anonymous_data(state, task) {
+            let text = format!("{name} loses the data in an anonymous volume that its image declares");
+            warnings.push(DrainWarning { kind: DrainWarningKind::AnonymousVolume, name: String::new(), tasks: vec![name.clone()], text });
+        }
+    }
+    warnings
+}
+
+/// Returns the spec of the task's service, and that of the service that owns its slot. They differ for a sidecar.
+fn find_specs<'a>(state: &'a State, task: &Task) -> Option<[&'a ServiceSpec; 2]> {
+    let service = state.service(task.service_id?)?;
+    Some([&*service.current.spec, &*state.primary_of(&service.current.spec).unwrap_or(service).current.spec])
+}
+
+/// A name that depends on the node has no record, and a record has a limited number of copies.
+fn find_unrecorded_data(state: &State, node: NodeId, task: &Task, spec: &ServiceSpec) -> Vec<String> {
+    let value_of = |field: &str| match field {
+        ".Service.ID" => task.service_id.map(|id| id.to_string()),
+        ".Service.Name" => Some(spec.name.clone()),
+        ".Task.Slot" => Some(task.slot.to_string()),
+        _ => None,
+    };
+    let Some(stored) = state.spec(task.spec) else { return Vec::new() };
+    let claims = DataClaim::of_template(&stored.template, &spec.labels).filter(|claim| claim.has_home());
+    let names = claims.map(|claim| expand_source(claim.source(), value_of).unwrap_or_else(|| claim.source().to_owned()));
+    names.filter(|name| state.volumes().named(name).is_none_or(|volume| volume.state_on(node).is_none())).collect()
 }

@@ -5,7 +5,7 @@
 //! Invariants:
 //! - No access follows a symbolic link in a volume, because a container or another node chooses its target (`tree/inode.rs`).
 //! - Data arrives in a staging volume, and gets its name by one rename after it is verified and synced (`node/staging.rs`).
-//! - A move replaces only files that are unchanged since an earlier move copied them (`node/receipt.rs`).
+//! - A move deletes only files that are unchanged since an earlier move copied them (`node/receipt.rs`).
 //! - A pass skips a file only if it had no writer and an old change time when it was read, because times do not reveal every write.
 
 mod error;
@@ -21,4 +21,8 @@ mod tests;
 
 pub use error::VolumeError;
 pub use messages::{CHUNK_BYTES, Labels, ListedVolume, MESSAGE_BYTES_MAX, Message, Pass, Request, STREAM_PATH, check_name};
-pub use node::{Container, Engine, EngineVolume, NodeVolumes, last_sent_attempt, unfinished_import};
+pub use node::{
+    Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory, import_staging_name, last_sent_attempt,
+    measure_volume, unfinished_import,
+};
+pub use node::{last_exchange_attempt, replaced_volume_name};

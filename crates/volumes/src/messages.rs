@@ -59,6 +59,9 @@ pub struct Pass {
     pub is_final: bool,
     /// Whether the cluster knows the target's volume as the source of an earlier move.
     pub replaces_kept_copy: bool,
+    /// Whether tasks use the target's volume. They may run until the final pass, which keeps their files in another volume.
+    #[serde(default)]
+    pub sets_aside: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

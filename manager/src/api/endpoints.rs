@@ -120,7 +120,7 @@ declare_endpoints! {
     /// - `to`: The target. Without it the scheduler chooses.
     /// - `from`: The node of the copy, if several nodes have the volume.
     endpoint("POST", "/swarm/volumes/{id}/move", "volume.move", Cluster, Write(|c, r| records::start(c, r).boxed()))
-        => move_volume() -> 200 VolumeMoveStatus;
+        => move_volume() -> 200 swarm_types::volumes::StartedVolumeMove;
     /// Cancel the move of a volume. Serves `swarm volume move --cancel`.
     endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Cluster, Write(|c, r| records::cancel(c, r).boxed()))
         => cancel_volume_move() -> 200 VolumeMoveStatus;
@@ -397,9 +397,19 @@ pub(super) fn find(method: &Method, path: &str) -> ApiResult<(&'static Endpoint,
     let segments: Option<Vec<String>> = path.strip_prefix('/').unwrap_or(path).split('/').map(decode_path).collect();
     let segments = segments.filter(|_| !path.ends_with('/')).ok_or(PageNotFound)?;
     let version = segments.first().and_then(|first| first.strip_prefix('v')).and_then(ApiVersion::parse_lenient);
-    let segments = &segments[usize::from(version.is_some())..];
+    let segments = &join_bind_path(&segments[usize::from(version.is_some())..]);
     let mut candidates = ENDPOINTS.iter().filter(|endpoint| endpoint.method == method.as_str());
     candidates.find_map(|endpoint| Some((endpoint, match_path(endpoint.path, segments)?.to_owned(), version))).ok_or(PageNotFound)
+}
+
+/// The name of a bind's record is a path, and the gateway of the agent decodes its slashes.
+fn join_bind_path(segments: &[String]) -> Vec<String> {
+    match segments {
+        [root, kind, path @ .., action] if root == "swarm" && kind == "volumes" && path.first().is_some_and(String::is_empty) => {
+            vec![root.clone(), kind.clone(), path.join("/"), action.clone()]
+        }
+        _ => segments.to_vec(),
+    }
 }
 
 /// Returns the `{id}` segment (empty if the pattern has none), or `None` if the path does not match.
@@ -433,6 +443,8 @@ mod tests {
             (Method::POST, "/services/create", "/services/create", ""),
             (Method::POST, "/v1.53/services/create/update", "/services/{id}/update", "create"),
             (Method::DELETE, "/nodes/a%2Fb%20c", "/nodes/{id}", "a/b c"),
+            (Method::POST, "/swarm/volumes/%2Fsrv%2Fdb/forget", "/swarm/volumes/{id}/forget", "/srv/db"),
+            (Method::POST, "/v1.41/swarm/volumes//srv/move/adopt", "/swarm/volumes/{id}/adopt", "/srv/move"),
             (Method::GET, "/tasks/web.1.x", "/tasks/{id}", "web.1.x"),
             (Method::GET, "/tasks/a/logs", "/tasks/{id}/logs", "a"),
             (Method::GET, "/v1.44/services/web/logs", "/services/{id}/logs", "web"),

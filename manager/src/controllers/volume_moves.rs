@@ -130,11 +130,12 @@ impl MoveJob {
     fn orders(&self, moving: &VolumeMove) -> Vec<CopyOrder> {
         let state = self.store.state();
         let VolumeMove { attempt, source, target, .. } = *moving;
-        let is_kept = |name| state.volumes().named(name).is_some_and(|volume| volume.state_on(target) == Some(CopyState::Kept));
-        moving
-            .volumes
-            .iter()
-            .map(|name| CopyOrder { attempt, volume: name.clone(), source, target, replaces_kept_copy: is_kept(name) })
-            .collect()
+        let orders = moving.volumes.iter().map(|name| {
+            let present = state.volumes().named(name).and_then(|volume| volume.state_on(target));
+            let replaces_kept_copy = present == Some(CopyState::Kept);
+            let sets_aside = present.is_some() && !replaces_kept_copy;
+            CopyOrder { attempt, volume: name.clone(), source, target, replaces_kept_copy, sets_aside }
+        });
+        orders.collect()
     }
 }

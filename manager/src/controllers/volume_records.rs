@@ -1,4 +1,4 @@
-//! Asks the nodes for the volumes that sticky tasks wait for, and deletes surplus records.
+//! Asks the nodes for the volumes that tasks wait for, and deletes surplus records.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::{awaits_volume_search, prune_volume_records, record_search, volumes_to_search};
+use swarm_planner::{awaits_volume_search, prune_volume_records, record_search, release_unused_copies, volumes_to_search};
 use swarm_state::{Event, Object};
 use swarm_types::{Actor, NodeId, NodeState};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,6 +35,7 @@ impl Controller for VolumeRecords {
 
     fn wakes_on(&self, event: &Event) -> bool {
         event.new.as_ref().and_then(Object::as_task).is_some_and(|task| awaits_volume_search(task))
+            || matches!((&event.old, &event.new), (Some(Object::Service(_)), None))
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
@@ -45,12 +46,16 @@ impl Controller for VolumeRecords {
                 store.propose_in_parts(Actor::Planner, changes).await?;
             }
         }
+        let changes = release_unused_copies(&store.state());
+        if !changes.is_empty() {
+            store.propose_in_parts(Actor::Planner, changes).await?;
+        }
         let names = volumes_to_search(&store.state());
         if names.is_empty() {
             return Ok(Some(PRUNE_INTERVAL.saturating_sub(self.pruned_at.elapsed())));
         }
         let reports = search_nodes(store, &*self.copier, &names).await;
-        let changes = record_search(&store.state(), &names, &reports, crate::now());
+        let changes = record_search(&store.state(), &names, &reports);
         store.propose_in_parts(Actor::Planner, changes).await?;
         Ok(Some(Duration::ZERO))
     }

@@ -11,6 +11,7 @@
 //! - A worker receives only the names and the layers of its own images, and its claims displace no other node's
 //!   (`dispatcher/leader/node_claims.rs`), because a worker may be compromised.
 
+mod claim_table;
 mod diagnostics;
 mod image_search;
 mod leader;

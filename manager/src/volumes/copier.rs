@@ -14,6 +14,8 @@ pub struct CopyOrder {
     pub target: NodeId,
     /// Whether the target has the outdated source of an earlier move.
     pub replaces_kept_copy: bool,
+    /// Whether the target has a current copy. It keeps those files in another volume.
+    pub sets_aside: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@ use std::{
 };
 use swarm_metrics::{Exposition, LabelSet};
 use swarm_state::{CopyState, State};
-use swarm_types::{NodeState, VolumeMoveId};
+use swarm_types::{NodeState, VolumeMoveId, claims::is_bind_path};
 
 /// The bytes that this manager has copied for each stored move. Clones share their values.
 #[derive(Debug, Clone, Default)]
@@ -29,13 +29,14 @@ impl MoveProgress {
 
 pub(crate) fn add_volume_metrics(out: &mut Exposition, state: &State) {
     let mut counts = BTreeMap::from([("available", 0_u64), ("kept", 0), ("unreachable", 0)]);
-    for (node, copy) in state.volumes().iter().flat_map(|volume| &volume.copies) {
+    counts.extend([("lost", 0_u64), ("outdated", 0), ("left behind", 0)]);
+    for (node, copy) in state.volumes().iter().filter(|volume| !is_bind_path(&volume.name)).flat_map(|volume| &volume.copies) {
         let word = match state.node(*node).map(|node| node.api.status.state) {
             _ if copy.state == CopyState::Kept => "kept",
             None | Some(NodeState::Down) => "unreachable",
             Some(_) => "available",
         };
-        *counts.entry(word).or_default() += 1;
+        *counts.entry(copy.problem().unwrap_or(word)).or_default() += 1;
     }
     out.add_gauges(
         "volumes",

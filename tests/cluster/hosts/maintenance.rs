@@ -33,7 +33,7 @@ pub(super) fn removal_keeps_the_data(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name db {options} {BUSYBOX} sleep 1000"))?;
     let db = wait_for_container(cluster, "db")?;
     db.exec(cluster, &["sh", "-c", "echo row >/data/table"])?;
-    host(cluster, "rm root@h4")?.fails_with("volume rows of db.1 leaves the swarm with the host")?;
+    host(cluster, "rm root@h4")?.fails_with("the volume leaves with the host")?;
     ensure!(cluster.node(4)?["Spec"]["Availability"] == "active", "the refused removal has drained the node");
 
     host(cluster, "rm --move-volumes root@h4")?.ok()?;

@@ -113,15 +113,15 @@ pub(super) fn an_archive_restores_a_vanished_volume(cluster: &Cluster) -> Result
     expect_copies(&stack, "notes_data", &[])?;
     shell(&format!("swarm volume export notes_old | swarm volume import --node {node} notes_data"))?.ok()?;
 
-    cluster.docker(3, &["volume", "rm", "notes_data"])?.ok()?;
-    expect_copies(&stack, "notes_data", &[&format!("{node}::missing")])?;
+    cluster.host(3).docker(&["volume", "rm", "notes_data"])?.ok()?;
+    cluster.until("the report of the loss", LONG_TIMEOUT, || expect_copies(&stack, "notes_data", &[&format!("{node}::lost")]))?;
     let app = json!({
         "image": BUSYBOX, "command": ["sleep", "infinity"], "stop_signal": "SIGKILL", "volumes": ["data:/v"],
         "deploy": {"restart_policy": {"delay": "1s"}},
     });
     stack.deploy(&json!({"services": {"app": app}, "volumes": {"data": {}}}).to_string(), "--detach")?.ok()?;
-    cluster.until("a rejected task", LONG_TIMEOUT, || {
-        expect_exit(&stack.docker("service ps --no-trunc notes_app")?, 0, &["volume notes_data no longer exists on this node"])
+    cluster.until("the error of the task", LONG_TIMEOUT, || {
+        expect_exit(&stack.docker("service ps --no-trunc notes_app")?, 0, &["volume notes_data no longer exists on"])
     })?;
     stack.swarm("volume import -i notes.tar notes_data")?.ok()?;
     cluster.wait_running("notes_app", 1, LONG_TIMEOUT)?;

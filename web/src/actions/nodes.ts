@@ -2,7 +2,7 @@ import { connection, fetchSummary } from "../api/connection.svelte";
 import { call, request } from "../api/http";
 import type { NodeSpec, Versioned } from "../api/objects";
 import type { NodeRow } from "../api/schema";
-import { count } from "../lib/format";
+import { capitalize, count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
 import type { Action } from "./action.svelte";
 import { command, pairEditor, pairs, splitPair, updateSpec } from "./edit";
@@ -10,11 +10,12 @@ import { command, pairEditor, pairs, splitPair, updateSpec } from "./edit";
 const inspect = (row: NodeRow) => request<Versioned<NodeSpec>>("GET", `/nodes/${row.ID}`);
 
 export async function drain(row: NodeRow): Promise<Action> {
-  const [node, moves] = await Promise.all([inspect(row), fetchSummary("drain", { node: row.ID, limit: 200 })]);
+  const [node, moves] = await Promise.all([inspect(row), fetchSummary("drain", { node: row.ID, limit: 200, containers: 1 })]);
   const waiting = moves.Rows.filter((move) => move.Outcome === "waits").length;
   const warnings = [
     waiting && `${count(waiting, "task")} will find no other node.`,
-    ...moves.Warnings.map((text) => `${text.replace(/^volume (.*)/, "Volume $1. Move it on the page “Volumes” first")}.`),
+    ...moves.Warnings.map(({ Kind, Text }) => `${Kind === "anonymous-volume" ? Text : capitalize(Text)}.`),
+    moves.Warnings.some(({ Kind }) => Kind === "volume") && "To take a volume along, move it on the page “Volumes” first.",
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({

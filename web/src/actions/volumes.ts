@@ -34,14 +34,16 @@ export function cancelMove({ Volumes: [name], Source }: VolumeMoveStatus): Actio
   };
 }
 
-export function forgetVolume({ Name, Node }: VolumeRow): Action {
+export function forgetVolume({ Name, Node, State }: VolumeRow): Action {
+  const isAwaited = State === "lost" || State === "unreachable";
+  const restore = Name.startsWith("/") ? "restore the files" : "use `swarm volume import`";
   return {
     title: `Forget ${Name} on ${Node.Name}`,
     verb: "Forget",
     isDestructive: true,
     preview: () => ({
-      effect: `Tasks no longer wait for ${Node.Name}. This deletes nothing on that host.`,
-      warning: "They start on an empty volume. To start them from a backup, scale them to 0 first and use `swarm volume import`.",
+      effect: `Tasks no longer ${isAwaited ? "wait for" : "need the data on"} ${Node.Name}. This deletes nothing on that host.`,
+      warning: isAwaited ? `They start without the data. To start them from a backup, scale them to 0 first and ${restore}.` : "",
       command: command("volume forget --node", Node.Name, Name),
       apply: () => call("post", "/swarm/volumes/{id}/forget", { id: Name, query: { node: Node.ID } }),
     }),

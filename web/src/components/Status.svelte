@@ -5,8 +5,8 @@
   const TONES = {
     good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create", "scheduled", "moved"],
     busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update", "moving"],
-    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended"],
-    bad: ["down", "failed", "lost", "unreachable", "disconnected", "denied", "remove", "timed-out"],
+    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended", "left behind"],
+    bad: ["down", "failed", "lost", "outdated", "unreachable", "disconnected", "denied", "remove", "timed-out"],
   };
   const WORDS: Record<string, string> = { drain: "drained", pause: "paused", "timed-out": "timed out" };
 

@@ -101,7 +101,11 @@
             <dt>Volumes</dt>
             <dd>
               {#each service.Volumes.Rows as { Volume, Node, Sticky }}
-                <a class="tag" href={pathOf({ Kind: "volume", ID: Volume, Name: Volume })}>{Volume}</a>
+                {#if Volume.startsWith("/")}
+                  <span class="tag">{Volume}</span>
+                {:else}
+                  <a class="tag" href={pathOf({ Kind: "volume", ID: Volume, Name: Volume })}>{Volume}</a>
+                {/if}
                 <small>on {Node}, {Sticky ? "sticky" : "not sticky"}</small>
               {/each}
               {#if service.Volumes.Total > service.Volumes.Rows.length}<small

@@ -43,6 +43,7 @@
   </p>{/if}
 <Table {source} {columns} noun="volumes" hint="A node creates a volume when a task first mounts it.">
   {#snippet row(volume)}
+    {@const isPath = volume.Name.startsWith("/")}
     <tr>
       <td
         ><strong>{volume.Name}</strong>
@@ -54,11 +55,12 @@
       <td><UsedBy services={volume.UsedBy} /></td>
       {#if isAdmin}
         <td class="actions">
-          {#if volume.State === "current"}
+          {#if !isPath && (volume.State === "current" || volume.State === "left behind")}
             <button class="button" onclick={() => openAction(moveVolume(volume))}>Move</button>
-          {:else if volume.State === "kept copy"}
+          {:else if !isPath && volume.State === "kept copy"}
             <button class="button bad" onclick={() => openAction(removeKeptCopy(volume))}>Remove</button>
-          {:else if volume.State === "unreachable"}
+          {/if}
+          {#if isPath || ["unreachable", "lost", "left behind"].includes(volume.State ?? "")}
             <button class="button bad" onclick={() => openAction(forgetVolume(volume))}>Forget</button>
           {/if}
         </td>

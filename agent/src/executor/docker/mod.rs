@@ -11,6 +11,7 @@ mod container_state;
 mod create_body;
 mod describe;
 mod image;
+mod local_data;
 mod logs;
 mod mounts;
 mod networks;
@@ -24,7 +25,7 @@ pub(crate) use mounts::files::TaskFiles;
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
-    LogChunks, TaskFile,
+    LocalData, LogChunks, TaskFile,
     throttle::{LoadProbe, Throttle},
 };
 use crate::{
@@ -87,6 +88,7 @@ const EVENTS_OVERLAP_S: u64 = 2;
 
 pub struct DockerExecutor {
     client: EngineClient,
+    local_data: local_data::EngineData,
     images: image::ImagePuller,
     files: Option<TaskFiles>,
     pub(crate) task_sockets: Option<Arc<TaskSockets>>,
@@ -115,6 +117,7 @@ impl DockerExecutor {
         let client = EngineClient::new(docker_host)?;
         let load = LoadProbe::new(client.endpoint.clone());
         Ok(Self {
+            local_data: local_data::EngineData::new(client.clone()),
             client,
             images: image::ImagePuller::default(),
             files: None,
@@ -201,13 +204,18 @@ impl DockerExecutor {
         Ok(())
     }
 
-    async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
-        mounts::existing_volumes::require_volumes(&self.client, &config.existing_volumes).await?;
+    /// Checks that this host can run the container, and creates its networks.
+    async fn prepare_host(&self, config: &ContainerConfig) -> Result<(Engine, create_body::NetworkSetup), ExecutorError> {
         restricted::check_task(&self.client, config).await?;
         self.check_bind_sources(config).await?;
         self.check_encrypted_networks(config).await?;
         let engine = self.client.engine().await?;
         let setup = self.ensure_network_setup(&engine, config).await?;
+        Ok((engine, setup))
+    }
+
+    async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
+        let (engine, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
@@ -324,6 +332,19 @@ impl Executor for DockerExecutor {
 
     fn image_progress(&self, config: &ContainerConfig) -> Option<String> {
         self.images.shared.as_ref()?.progress(&ImageName::parse(&config.spec.image)?)
+    }
+
+    fn local_data(&self) -> &dyn LocalData {
+        &self.local_data
+    }
+
+    fn check_host<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, ()> {
+        Box::pin(async move {
+            let mut without_volumes = config.clone();
+            without_volumes.spec.mounts.retain(|mount| mount.kind != MountType::Volume);
+            let (engine, setup) = self.prepare_host(&without_volumes).await.map_err(|error| self.driver.detect_fault(error))?;
+            create_body::create_body(config, &setup, engine.api).map(drop)
+        })
     }
 
     fn create<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Container> {

@@ -3,7 +3,7 @@
 use super::Reconciler;
 use crate::executor::stop_and_remove_all;
 use crate::network::NetworkConfig;
-use crate::worker::{WorkerError, step::Observation};
+use crate::worker::{WorkerError, copies::NodeClaims, step::Observation};
 use std::time::Duration;
 use swarm_protocol::{AgentView, Generation, PayloadCache};
 use tokio::time::Instant;
@@ -54,6 +54,7 @@ impl Reconciler {
         }
         self.tasks.clear();
         self.view = AgentView::default();
+        self.context.copies.publish(NodeClaims::default());
         self.payloads.send_replace(PayloadCache::default());
         self.has_full_assignment = false;
         self.generation.send_replace(Generation::default());

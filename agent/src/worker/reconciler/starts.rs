@@ -2,11 +2,13 @@
 
 use super::{Reconciler, TaskEntry};
 use crate::worker::{
+    copies::{NodeClaims, mounted_data},
     sidecars::{GroupRole, PrimaryState, SidecarStates},
     start_gate::StartGate,
     step::{TaskGoal, must_stay_stopped},
 };
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_protocol::Generation;
 use swarm_types::{TaskId, TaskState};
 
 impl Reconciler {
@@ -21,7 +23,9 @@ impl Reconciler {
         due.sort_by_key(|entry| entry.template.as_ref().map(|(task, _)| task.start_priority));
         let gate = self.start_gate();
         for entry in due {
-            let may_start = gate.as_ref().is_some_and(|gate| gate.admits(&entry.record));
+            let assigned = entry.template.as_ref().and_then(|(task, _)| self.view.tasks.get(&task.id));
+            let exclusive_data = assigned.into_iter().flat_map(|task| &task.exclusive_data);
+            let may_start = gate.as_ref().is_some_and(|gate| gate.admits(&entry.record, exclusive_data));
             entry.directives.send_if_modified(|directive| std::mem::replace(&mut directive.may_start, may_start) != may_start);
         }
     }
@@ -62,6 +66,25 @@ impl Reconciler {
             entry.directives.send_if_modified(|directive| std::mem::replace(&mut directive.role, role) != directive.role);
         }
         self.has_sidecars = !groups.is_empty();
+    }
+
+    /// Must precede the actors of a new assignment, and follow the end of a task. Publishes nothing before the first assignment.
+    pub(super) fn publish_claims(&self) {
+        if self.view.generation == Generation::default() {
+            return;
+        }
+        let mut claims = NodeClaims { copies: Arc::clone(&self.view.claims), ..NodeClaims::default() };
+        if !claims.copies.is_empty() {
+            for (id, task) in &*self.view.tasks {
+                let state = self.tasks.get(id).map_or(task.recorded_state, |entry| entry.record.status.state);
+                let spec = self.view.specs.get(&task.spec).filter(|_| !state.is_terminal());
+                claims.mounted.extend(spec.into_iter().flat_map(|spec| mounted_data(task, spec, false)));
+            }
+            // A task that has left the assignment may still write.
+            let unended = self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+            claims.mounted.extend(unended.flat_map(|entry| entry.record.written_data.iter().flatten()).cloned());
+        }
+        self.context.copies.publish(claims);
     }
 
     /// Records that the container of a task no longer runs.

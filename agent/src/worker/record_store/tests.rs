@@ -23,6 +23,7 @@ fn complete(generation: u64, tasks: Vec<AssignedTask>) -> Assignment {
         tasks,
         removed: vec![],
         specs_removed: vec![],
+        claims: None,
         networks: swarm_protocol::NetworkDelta::default(),
         payloads: PayloadDelta::default(),
     }

@@ -17,6 +17,7 @@ fn record(state: TaskState) -> TaskRecord {
         name: "web.1.id".into(),
         grace: Duration::from_secs(10),
         devices: Vec::new(),
+        written_data: None,
         host_ports: vec![(PortProtocol::Tcp, 80)],
     }
 }

@@ -72,6 +72,7 @@ impl Fixture {
             tasks,
             removed: vec![],
             specs_removed: vec![],
+            claims: None,
             networks: swarm_protocol::NetworkDelta::default(),
             payloads: PayloadDelta::default(),
         };

@@ -1,27 +1,24 @@
 //! Checks what a drain does to tasks and their data, drains, and waits until the tasks run again.
 
 use super::cluster::{print_step, update_node};
-use crate::cli::{Api, Cli};
+use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::node::drain::{move_volumes, read_volume_uses, wait_until_empty};
+use crate::node::drain::{describe_volume_uses, move_volumes, wait_until_empty};
 use crate::query::Filters;
 use crate::wait::{require, wait_for, within};
 use serde::Deserialize;
-use serde_json::Value;
 use std::time::Duration;
 use swarm_client::paths;
-use swarm_hosts::Host;
-use swarm_hosts::maintenance::{DataKind, DrainEffects, DrainPolicy, LocalData, Member, TaskMove};
-use swarm_types::{Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::data_bind_sources};
-
-/// After this time dockerd counts as stopped.
-pub(super) const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
+use swarm_hosts::maintenance::{DrainEffects, DrainPolicy, Member, TaskMove};
+use swarm_types::{Availability, NodeState, RestartCondition, Service, Task, TaskState, volumes::DrainWarning};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct PreviewPage {
     total: usize,
     rows: Vec<TaskMove>,
+    /// A manager of 0.1 sends none.
+    warnings: Option<Vec<DrainWarning>>,
 }
 
 /// A running task of a service that is not a job.
@@ -30,29 +27,30 @@ pub(super) struct Replica {
     task: Task,
 }
 
-/// Returns the notes for the plan. Only a login shows anonymous volumes.
-pub(super) async fn check_drain(member: &Member, host: Option<&Host>, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<String>> {
-    let uses = read_volume_uses(member.id, cli).await?.into_iter();
-    let mut data = Vec::from_iter(uses.map(|used| LocalData { task: used.slot_name(), kind: DataKind::Volume, name: used.volume }));
-    let replicas = read_replicas(member, cli).await?;
-    let containers: Vec<Value> = match host.filter(|_| !replicas.is_empty()) {
-        Some(host) => within(ENGINE_TIMEOUT, Api::new(host.engine().clone()).get("/containers/json")).await?,
-        None => Vec::new(),
+/// Returns the notes for the plan.
+pub(super) async fn check_drain(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<String>> {
+    let PreviewPage { rows, warnings, .. } = read_preview(member, cli).await?;
+    let warnings = match warnings {
+        Some(warnings) => warnings,
+        None => {
+            let problem = "a manager of 0.1 does not check bind mounts and anonymous volumes; upgrade it, or use --leave-data";
+            require(policy.leave_data || rows.iter().all(|row| row.detail.is_empty()), problem)?;
+            describe_volume_uses(member.id, cli).await?
+        }
     };
-    data.extend(replicas.iter().flat_map(|replica| find_unrecorded_data(replica, &containers)));
-    let effects = DrainEffects::of(&read_preview(member, cli).await?, &data, policy);
+    let effects = DrainEffects::of(&rows, &warnings, policy);
     require(effects.obstacles.is_empty(), effects.obstacles.join("\n"))?;
     Ok(effects.notes)
 }
 
 /// Checks again, because the drain of an earlier host may have moved tasks here. Returns the tasks that ran on the node.
-pub(super) async fn prepare_drain(member: &Member, host: Option<&Host>, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<Replica>> {
+pub(super) async fn prepare_drain(member: &Member, policy: DrainPolicy, cli: &Cli) -> CliResult<Vec<Replica>> {
     let replicas = read_replicas(member, cli).await?;
     if policy.move_volumes {
-        check_drain(member, host, policy, cli).await?;
+        check_drain(member, policy, cli).await?;
         move_volumes(member.id, cli).await?;
     }
-    check_drain(member, host, DrainPolicy { move_volumes: false, ..policy }, cli).await?;
+    check_drain(member, DrainPolicy { move_volumes: false, ..policy }, cli).await?;
     Ok(replicas)
 }
 
@@ -118,30 +116,16 @@ async fn name_replicas(tasks: impl Iterator<Item = Task>, member: &Member, cli: 
     Ok(tasks.filter(|task| task.job_iteration.is_none()).filter_map(to_replica).collect())
 }
 
-async fn read_preview(member: &Member, cli: &Cli) -> CliResult<Vec<TaskMove>> {
-    let mut moves = Vec::new();
-    loop {
-        let page: PreviewPage =
-            cli.api.get(&format!("{}?node={}&limit=200&offset={}", paths::read_summary("drain"), member.id, moves.len())).await?;
-        let is_empty = page.rows.is_empty();
-        moves.extend(page.rows);
-        if is_empty || moves.len() >= page.total {
-            return Ok(moves);
+/// Returns the rows of all pages.
+async fn read_preview(member: &Member, cli: &Cli) -> CliResult<PreviewPage> {
+    let path = format!("{}?node={}&limit=200", paths::read_summary("drain"), member.id);
+    let mut preview: PreviewPage = cli.api.get(&format!("{path}&containers=1")).await?;
+    while preview.rows.len() < preview.total {
+        let page: PreviewPage = cli.api.get(&format!("{path}&offset={}", preview.rows.len())).await?;
+        if page.rows.is_empty() {
+            break;
         }
+        preview.rows.extend(page.rows);
     }
-}
-
-/// Returns the writable bind mounts and the anonymous volumes, of which the managers keep no record.
-fn find_unrecorded_data(Replica { name, task }: &Replica, containers: &[Value]) -> Vec<LocalData> {
-    let container = containers.iter().find(|container| container["Labels"]["com.docker.swarm.task.id"] == task.id.as_str());
-    let volumes = container.and_then(|container| container["Mounts"].as_array()).into_iter().flatten();
-    let anonymous = volumes.filter(|mount| mount["Name"].as_str().is_some_and(is_generated_name));
-    let anonymous = anonymous.filter_map(|mount| Some((DataKind::AnonymousVolume, mount["Destination"].as_str()?)));
-    let paths = data_bind_sources(&task.spec).map(|source| (DataKind::Bind, source)).chain(anonymous);
-    paths.map(|(kind, path)| LocalData { task: name.clone(), kind, name: path.to_owned() }).collect()
-}
-
-/// Engines before 23 have no label for anonymous volumes.
-pub(super) fn is_generated_name(volume: &str) -> bool {
-    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
+    Ok(preview)
 }

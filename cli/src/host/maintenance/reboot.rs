@@ -106,7 +106,7 @@ async fn check_host(member: &Member, host: &CliResult<Host>, members: &[Member],
     require(!is_this_machine, "the reboot would end this command; run it on another machine")?;
     require(programs.starts_at_boot, "the agent would not start after the reboot; run `systemctl enable swarm-agent` on the host")?;
     let policy = args.policy(member);
-    let mut notes = check_drain(member, Some(host), policy, cli).await?;
+    let mut notes = check_drain(member, policy, cli).await?;
     if member.is_manager() && members.iter().filter(|other| other.is_manager()).count() < 3 {
         let effect = "with fewer than three managers, the swarm has no leader until the host is back";
         require(policy.allow_downtime, format!("{effect}; use --allow-downtime"))?;
@@ -124,7 +124,7 @@ async fn reboot_host(id: NodeId, args: &RebootArgs, cli: &Cli) -> CliResult {
     let (mut host, current_boot) = wait_for_login(member, None, timeout).await?;
     let mut replicas = Vec::new();
     if !matches!(RebootRecord::of(member), Some(RebootRecord::Started { boot_id, .. }) if boot_id != current_boot) {
-        replicas = prepare_drain(member, Some(&host), policy, cli).await?;
+        replicas = prepare_drain(member, policy, cli).await?;
         let record = RebootRecord::Started { availability: final_availability(member), boot_id: current_boot.clone() };
         wait_for_quorum(id, check_restart, cli).await?;
         drain(member, &[(REBOOT_LABEL, Some(record.to_string()))], timeout, cli).await?;

@@ -1,7 +1,7 @@
 //! `host rm`: drains, demotes, leaves and removes. The state of the node and of its host shows where an interrupted run continues.
 
 use super::cluster::{ELECTION_TIMEOUT, collect_checks, explain_stop, print_step, read_member, read_members, update_node, wait_for_quorum};
-use super::drain::{ENGINE_TIMEOUT, check_drain, drain, is_generated_name, prepare_drain, wait_for_replacements};
+use super::drain::{check_drain, drain, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
 use super::login::{connect_all, is_member, log_in, read_info};
 use crate::cli::{Api, Cli};
@@ -11,9 +11,13 @@ use crate::host::context::repoint_context;
 use crate::output::{print_line, warn};
 use crate::wait::{require, wait_for, within};
 use serde_json::Value;
+use std::time::Duration;
 use swarm_hosts::maintenance::{DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members};
 use swarm_hosts::{Host, for_each_host};
 use swarm_types::{NodeId, NodeState, Role};
+
+/// After this time dockerd counts as stopped.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
@@ -87,7 +91,7 @@ async fn check_host(member: &Member, host: CliResult<Host>, args: &RmArgs, cli: 
         }
         Err(error) => return Err(format!("{error}\n--force removes the node without its host").into()),
     };
-    removal.notes.extend(check_drain(member, removal.host.as_ref(), args.policy(), cli).await?);
+    removal.notes.extend(check_drain(member, args.policy(), cli).await?);
     Ok(removal)
 }
 
@@ -105,6 +109,11 @@ async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Remov
     names.sort_unstable();
     let note = (!names.is_empty()).then(|| format!("these volumes stay on its disk: {}", names.join(", ")));
     Ok(Removal { host: Some(host), notes: Vec::from_iter(note) })
+}
+
+/// Engines before 23 have no label for anonymous volumes.
+fn is_generated_name(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns a remaining manager if the client is connected to a removed one.
@@ -127,7 +136,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
     let timeout = args.run.timeout();
     wait_for_quorum(id, |members, id| check_removal(members, &[id]), cli).await?;
     let member = &read_member(id, cli).await?;
-    let replicas = prepare_drain(member, host, args.policy(), cli).await?;
+    let replicas = prepare_drain(member, args.policy(), cli).await?;
     drain(member, &[], timeout, cli).await?;
     wait_for_replacements(&replicas, args.policy(), timeout, cli).await?;
     if member.role == Role::Manager || member.is_manager() {

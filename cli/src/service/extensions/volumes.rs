@@ -4,8 +4,8 @@ use super::label::merge_label;
 use crate::cli::Cli;
 use crate::error::CliResult;
 use swarm_client::paths;
-use swarm_types::volumes::{STICKY_LABEL, VolumeUse, local_volume_sources, sticky_label};
-use swarm_types::{Service, ServiceSpec};
+use swarm_types::volumes::{STICKY_LABEL, VolumeUse, sticky_label};
+use swarm_types::{Service, ServiceSpec, claims::DataClaim};
 
 #[derive(clap::Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct VolumeFlags {
@@ -22,7 +22,7 @@ impl VolumeFlags {
 
 /// Returns nothing for a service that no volume binds. Docker lacks the endpoint.
 pub(super) async fn describe(service: &Service, cli: &Cli) -> CliResult<String> {
-    if local_volume_sources(&service.spec.task_template).next().is_none() && sticky_label(&service.spec.labels).is_none() {
+    if !DataClaim::of_spec(&service.spec).any(|claim| claim.has_home()) && sticky_label(&service.spec.labels).is_none() {
         return Ok(String::new());
     }
     let uses: Vec<VolumeUse> = cli.api.find(&format!("{}?service={}", paths::LIST_VOLUME_USES, service.id)).await?.unwrap_or_default();

@@ -7,6 +7,7 @@ use swarm_types::{
     access::{API_LABEL, Grant, GrantKind, ServiceAccount, UserRole},
     autoscale::{AUTOSCALE_LABEL, AUTOSCALE_PAUSED_LABEL, is_external_switch},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
+    claims::{DISPOSABLE_LABEL, SHARED_LABEL},
     host_access::HostOption,
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
@@ -43,7 +44,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
                 checker.report(risk, field, format!("the label {STACK_LABEL} must be {}", policy.name), None);
             }
             (STACK_LABEL, _) | ("com.docker.stack.image", LabelOwner::Service) | (CERTIFICATE_LABEL, LabelOwner::Payload) => {}
-            (swarm_types::volumes::STICKY_LABEL, LabelOwner::Service) => {}
+            (swarm_types::volumes::STICKY_LABEL | SHARED_LABEL | DISPOSABLE_LABEL, LabelOwner::Service) => {}
             (AUTOSCALE_LABEL, LabelOwner::Service) if !is_external_switch(value) => {}
             (AUTOSCALE_PAUSED_LABEL, LabelOwner::Service) => {}
             // Their names resolve only within the stack.

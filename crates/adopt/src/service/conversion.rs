@@ -1,7 +1,8 @@
 //! Converts the networks, ports, labels and constraints of a service, and decides whether it may run twice.
 
-use super::{draft::ServiceDraft, mounts::is_data_bind};
+use super::draft::ServiceDraft;
 use crate::constraints::DockerConstraint;
+use swarm_types::claims::{DataClaim, Storage};
 use swarm_types::{DRIVER_OVERLAY, Extensions, MountType, PortConfig, PublishMode, Service, UpdateOrder};
 
 pub(super) fn convert_spec(draft: &mut ServiceDraft, service: &Service) {
@@ -83,7 +84,7 @@ pub(super) fn reason_to_stop_first(draft: &ServiceDraft) -> Option<&'static str>
     let starts_first = spec.update_config.as_ref().is_some_and(|update| update.order == Some(UpdateOrder::StartFirst));
     let reasons = [
         (mounts().any(|mount| mount.kind == MountType::Volume && !mount.source.is_empty()), "volume"),
-        (mounts().any(|mount| is_data_bind(mount) && !mount.read_only), "writable bind mount"),
+        (DataClaim::of_spec(spec).any(|it| it.writes() && matches!(it.storage, Storage::Bind | Storage::Device)), "writable bind mount"),
         (ports.any(|port| port.publish_mode == PublishMode::Host), "host port"),
         (spec.task_template.networks.iter().any(|network| !is_overlay(&network.target)), "network of the host"),
         (reservations.any(|reserved| !reserved.generic_resources.is_empty()), "generic resource"),

@@ -7,15 +7,11 @@ use std::{collections::BTreeSet, path::Path};
 use swarm_types::{Mount, MountType, volumes::expand_source};
 
 pub(crate) const AGENT_SOCKET: &str = "/run/swarm/swarm.sock";
-/// Every host has these, and they hold no data of a service.
+/// Every host has these. Any other path may be missing on another node, even one without data, such as a socket.
 const SYSTEM_PATHS: [&str; 7] = [AGENT_SOCKET, "/etc/localtime", "/etc/timezone", "/etc/hostname", "/usr/share/zoneinfo", "/proc", "/sys"];
 
 pub(crate) fn is_docker_socket(source: &str) -> bool {
     ["/var/run/docker.sock", "/run/docker.sock"].map(Path::new).contains(&Path::new(source))
-}
-
-pub(super) fn is_data_bind(mount: &Mount) -> bool {
-    mount.kind == MountType::Bind && !SYSTEM_PATHS.iter().any(|path| Path::new(&mount.source).starts_with(path))
 }
 
 pub(super) fn plan_mounts(draft: &mut ServiceDraft, choices: &Choices) {
@@ -90,7 +86,7 @@ fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
     } else if is_docker_socket(&format!("{}/docker.sock", mount.source)) {
         draft.note(format!("still finds Docker's socket in {}. If it reads services, point it to swarm/swarm.sock there.", mount.source));
     }
-    if is_data_bind(mount) {
+    if !SYSTEM_PATHS.iter().any(|path| Path::new(&mount.source).starts_with(path)) {
         stay_on_current_nodes(draft, &mount.source);
     }
 }

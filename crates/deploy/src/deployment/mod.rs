@@ -7,6 +7,7 @@ mod observation;
 mod progress;
 mod start;
 mod steps;
+mod takeover;
 mod verdict;
 mod waiting;
 
@@ -14,6 +15,7 @@ pub use observation::needs_retry;
 pub use progress::stack_deployment;
 pub use start::{DeploymentOptions, start_deployment};
 pub use steps::{StackWriter, advance_deployment};
+pub use takeover::takes_over;
 pub use verdict::{fail_deployment, orphan_deadline};
 
 use swarm_types::Timestamp;

@@ -5,6 +5,7 @@ use super::{
     baseline::{baseline_of, find_other_author, staged_revision_index},
     judgement::{Judge, stop_job_retries},
     observation::Observation,
+    takeover::takes_over,
     verdict::{end_deployment, fail_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
@@ -132,6 +133,12 @@ fn begin_steps<W: StackWriter>(
     let before = writer.state().clone();
     let due = deployment.steps.iter().filter(|step| is_due(step));
     let writes: Vec<_> = due.filter_map(|step| plan_write(&before, deployment, step)).collect();
+    // The scheduler starts the new tasks after those of these services have ended.
+    for holder in deployment.prune.values().filter_map(|baseline| before.service(baseline.id)) {
+        if writes.iter().any(|write| takes_over(&before, &write.spec, &holder.current.spec)) {
+            writer.remove_service(holder)?;
+        }
+    }
     if !writes.is_empty() {
         writer.put_services(&writes, (!deployment.is_rollback).then(|| deployed_versions(&before, deployment)).as_ref())?;
     }

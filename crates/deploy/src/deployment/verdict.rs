@@ -3,6 +3,7 @@
 use super::{
     baseline::{baseline_of, find_other_author},
     start::new_step,
+    takeover::takes_over,
     waiting::{has_begun, has_failed},
 };
 use crate::history::{revision_of, stack_services};
@@ -45,7 +46,7 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     let deployment = &mut stack.deployment;
     deployment.target = fallback;
     deployment.is_rollback = true;
-    deployment.prune.clear();
+    let pruned = std::mem::take(&mut deployment.prune);
     deployment.payload_baseline.clear();
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
@@ -59,6 +60,14 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
             None => {}
         }
         deployment.failed_steps.extend(has_failed(step.phase).then_some(step));
+    }
+    // A service that has made way for another one returns, unless that one stays.
+    for removed in revision_of(state, fallback).services.iter().map(|it| &it.spec).filter(|it| state.service_named(&it.name).is_none()) {
+        let holders = stack_services(state, &stack.name).map(|live| &live.current.spec).filter(|live| takes_over(state, removed, live));
+        let added = Vec::from_iter(holders.filter(|live| revision_of(state, fallback).service(&live.name).is_none()));
+        if (pruned.contains_key(&removed.name) || !added.is_empty()) && added.iter().all(|live| deployment.prune.contains_key(&live.name)) {
+            deployment.steps.push(new_step(state, &removed.name));
+        }
     }
     set_outcome(stack, Outcome::RollingBack, now);
 }

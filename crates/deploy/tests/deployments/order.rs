@@ -1,6 +1,9 @@
 use crate::world::{World, parse};
 use swarm_deploy::{deploy_order, stack_deployment};
-use swarm_types::deploy::{Outcome, RollbackScope::Service};
+use swarm_types::deploy::{
+    Outcome,
+    RollbackScope::{Service, Stack},
+};
 
 #[test]
 fn migrations_go_first_and_impossible_orders_are_refused() {
@@ -96,4 +99,35 @@ fn a_new_service_waits_for_the_tasks_of_removed_ones() {
     world.run_until(|world| !world.images().is_empty());
     assert!(world.running("web").is_empty());
     assert_eq!((&*world.finish(), world.deployment().revision), ("succeeded", 1));
+}
+
+#[test]
+fn a_pruned_holder_of_data_or_a_port_stops_first_and_returns_in_a_rollback() {
+    for held in ["data", "port"] {
+        for (image, expected) in [("1", "new=1"), ("bad", "old=1 other=1")] {
+            let mut world = World::deployed(&format!("old=1 {held}; other=1"));
+            world.start(&format!("new={image} {held}"), Stack);
+            assert_eq!(world.images(), format!("new={image} other=1"));
+            world.finish();
+            assert_eq!(world.images(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_service_does_not_start_on_data_that_a_later_step_gives_up() {
+    let mut world = World::deployed("app=1 data");
+    let verdict = world.deploy("db=1 data; app=2 healthy:db");
+    assert!(verdict.contains("its former writer has yet to stop"), "{verdict}");
+    world.run_for(5);
+    assert_eq!(world.running("db"), [""; 0]);
+    assert_eq!(world.deploy("db=1 data; app=2"), "succeeded");
+}
+
+#[test]
+fn a_service_that_rolls_back_does_not_join_the_next_writer_of_its_data() {
+    let mut world = World::deployed("app=1 data");
+    world.deploy("db=1 data; app=bad reverts");
+    world.run_for(30);
+    assert_eq!([world.running("db"), world.running("app")].concat(), ["1"]);
 }

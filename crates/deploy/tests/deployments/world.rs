@@ -57,6 +57,11 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "removed-secret" => {
                     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([{"SecretID": SecretId::from_random([1; 16])}])
                 }
+                "data" => {
+                    spec["Labels"]["swarm.volume.sticky"] = json!("true");
+                    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([{"Type": "bind", "Source": "/srv", "Target": "/data"}]);
+                }
+                "port" => spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]}),
                 "beside" => spec["Labels"]["swarm.sidecar-of"] = json!(service),
                 "started" => depend(DependencyCondition::Started),
                 "healthy" => depend(DependencyCondition::Healthy),

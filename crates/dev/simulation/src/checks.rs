@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{State, Task};
-use swarm_types::{NodeId, PublishMode, ServiceId, TaskId, TaskState};
+use swarm_types::{NodeId, PublishMode, ServiceId, TaskId, TaskState, claims::DataClaim};
 
 /// Returns the first violated invariant.
 pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
@@ -21,7 +21,9 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
 
 /// A replaced task with data never serves again.
 fn deferred_stops(state: &State) -> Result<(), String> {
-    let has_data = |task: &Task| state.spec(task.spec).is_some_and(|spec| swarm_types::volumes::has_local_data(&spec.template));
+    let has_data = |task: &Task| {
+        state.spec(task.spec).is_some_and(|spec| DataClaim::of_template(&spec.template, &spec.service_labels).any(DataClaim::has_home))
+    };
     match state.tasks().find(|task| task.deferred_stop().is_some() && has_data(task)) {
         Some(task) => Err(format!("task {} keeps writing beside its successor", task.id)),
         None => Ok(()),

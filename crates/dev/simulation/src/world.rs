@@ -26,6 +26,7 @@ use crate::{
         kernel::Kernel,
         manager::{self, ManagerSetup, RunningManager},
         process::Process,
+        volumes::SimulatedVolumes,
     },
     intruder::{self, Intruder},
     net::Net,
@@ -123,6 +124,7 @@ pub(crate) struct World {
     is_fault_free: bool,
     /// The newest committed state that any manager has.
     pub(crate) newest: State,
+    volumes: Arc<SimulatedVolumes>,
     events: Vec<String>,
 }
 
@@ -135,7 +137,8 @@ impl World {
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
         let mut hosts: Vec<_> = (0..NODES).map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir)).collect();
-        let volumes = Arc::default();
+        let engines = hosts.iter().enumerate().map(|(index, host)| (node_id(index), host.agent_setup.engine.clone()));
+        let volumes = Arc::new(SimulatedVolumes::new(engines.collect()));
         hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Arc::clone(&volumes));
         let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
         hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
@@ -161,6 +164,7 @@ impl World {
             healed_at: None,
             is_fault_free: false,
             newest: State::default(),
+            volumes,
             events: Vec::new(),
         }
     }

@@ -1,5 +1,6 @@
 //! Lists what is wrong now, with causes and advice.
 
+mod data;
 mod deployment;
 pub(crate) mod nodes;
 mod routes;
@@ -18,6 +19,7 @@ const RULES: &[(&str, Rule)] = &[
     ("users", Rule::Cluster(users::check_credentials)),
     ("device", Rule::Node(workloads::check_devices)),
     ("volume", Rule::Node(workloads::check_moves)),
+    ("data", Rule::Cluster(data::check_copies)),
     (Finding::TASKS, Rule::Service(service::check_tasks)),
     ("schedule", Rule::Service(workloads::check_last_run)),
     ("sidecar", Rule::Service(workloads::check_primary)),

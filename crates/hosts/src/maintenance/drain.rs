@@ -1,6 +1,7 @@
-//! Decides whether a drain separates a task from its data, or stops it for good.
+//! Decides which effects in the manager's preview of a drain need a flag.
 
 use serde::Deserialize;
+use swarm_types::volumes::{DrainWarning, DrainWarningKind};
 
 /// A row of the manager's preview of a drain.
 #[derive(Debug, Clone, Deserialize)]
@@ -19,21 +20,6 @@ pub enum DrainOutcome {
     Moves,
     Stops,
     Waits,
-}
-
-#[derive(Debug, Clone)]
-pub struct LocalData {
-    pub task: String,
-    pub kind: DataKind,
-    /// The name of a volume, the source of a bind mount, or the target of an anonymous volume.
-    pub name: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataKind {
-    Volume,
-    Bind,
-    AnonymousVolume,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,15 +41,22 @@ pub struct DrainEffects {
 
 impl DrainEffects {
     #[must_use]
-    pub fn of(moves: &[TaskMove], data: &[LocalData], policy: DrainPolicy) -> Self {
+    pub fn of(moves: &[TaskMove], warnings: &[DrainWarning], policy: DrainPolicy) -> Self {
         let mut effects = Self::default();
-        for data in data {
-            effects.add_data(data, moves.iter().find(|row| row.task == data.task).map(|row| row.outcome), policy);
+        let has_volume = |task: &String| warnings.iter().any(|it| it.kind == DrainWarningKind::Volume && it.tasks.contains(task));
+        for warning in warnings {
+            let is_moved = moves.iter().any(|row| row.outcome == DrainOutcome::Moves && warning.tasks.contains(&row.task));
+            if warning.kind == DrainWarningKind::Bind && policy.move_volumes && warning.tasks.iter().any(has_volume) {
+                let effect = format!("{} moves with its volumes, and without the files in {}", warning.tasks.join(", "), warning.name);
+                effects.add(effect, policy.leave_data, "copy the files, and use --leave-data");
+            } else {
+                effects.add_warning(warning, is_moved, policy);
+            }
         }
+        effects.notes.dedup();
         for TaskMove { task, outcome, detail } in moves.iter().filter(|row| row.outcome != DrainOutcome::Moves && !row.detail.is_empty()) {
-            let has_volume = data.iter().any(|data| data.task == *task && data.kind == DataKind::Volume);
             // The decision on the volume comes first. The caller checks again after a move.
-            if has_volume && (policy.move_volumes || policy.is_removal && !policy.leave_data) {
+            if has_volume(task) && (policy.move_volumes || policy.is_removal && !policy.leave_data) {
                 continue;
             }
             if *outcome == DrainOutcome::Waits && policy.is_reactivated {
@@ -75,24 +68,18 @@ impl DrainEffects {
         effects
     }
 
-    fn add_data(&mut self, LocalData { task, kind, name }: &LocalData, outcome: Option<DrainOutcome>, policy: DrainPolicy) {
-        let moves = outcome == Some(DrainOutcome::Moves);
-        let (effect, advice) = match kind {
-            DataKind::Volume if policy.move_volumes => return self.notes.push(format!("volume {name} of {task} moves to another node")),
-            DataKind::Volume if policy.is_removal => {
-                (format!("volume {name} of {task} leaves the swarm with the host"), "use --move-volumes or --leave-data")
+    fn add_warning(&mut self, DrainWarning { kind, name, text, .. }: &DrainWarning, is_moved: bool, policy: DrainPolicy) {
+        let advice = match kind {
+            DrainWarningKind::Volume if policy.move_volumes => return self.notes.push(format!("volume {name} moves to another node")),
+            DrainWarningKind::Volume if policy.is_removal => "the volume leaves with the host, so use --move-volumes or --leave-data",
+            DrainWarningKind::Volume if is_moved => {
+                "keep it here with `swarm service update --sticky-volumes`, or use --move-volumes or --leave-data"
             }
-            DataKind::Volume if moves => (
-                format!("{task} starts on another node without the data of volume {name}"),
-                "keep it here with `swarm service update --sticky-volumes`, or use --move-volumes or --leave-data",
-            ),
-            DataKind::Bind if moves => {
-                (format!("{task} starts on another node without the files in {name}"), "add a constraint, or use --leave-data")
-            }
-            DataKind::AnonymousVolume => (format!("{task} loses its anonymous volume at {name}"), "save the files, and use --leave-data"),
-            DataKind::Volume | DataKind::Bind => return,
+            DrainWarningKind::Bind if is_moved => "keep it here with `swarm service update --sticky-volumes`, or use --leave-data",
+            DrainWarningKind::AnonymousVolume => "save the files, and use --leave-data",
+            DrainWarningKind::Volume | DrainWarningKind::Bind | DrainWarningKind::Containers => return self.notes.push(text.clone()),
         };
-        self.add(effect, policy.leave_data, advice);
+        self.add(text.clone(), policy.leave_data, advice);
     }
 
     fn add(&mut self, effect: String, is_accepted: bool, advice: &str) {
@@ -102,7 +89,8 @@ impl DrainEffects {
 
 #[cfg(test)]
 mod tests {
-    use super::{DataKind::*, DrainOutcome::*, *};
+    use super::{DrainOutcome::*, *};
+    use swarm_types::volumes::DrainWarningKind::*;
 
     #[test]
     fn lost_data_and_lasting_downtime_need_a_flag() {
@@ -122,9 +110,11 @@ mod tests {
             (Some(Waits), Some(Volume), DrainPolicy { move_volumes: true, ..removal }, None),
             (Some(Waits), Some(Volume), DrainPolicy { allow_downtime: true, ..removal }, Some("--leave-data")),
             (None, Some(Volume), removal, Some("--leave-data")),
+            (Some(Waits), Some(Bind), reboot, None),
+            (None, Some(Containers), removal, None),
         ] {
             let row = outcome.map(|outcome| TaskMove { task: "db.1".into(), outcome, detail: "reason".into() });
-            let data = kind.map(|kind| LocalData { task: "db.1".into(), kind, name: "data".into() });
+            let data = kind.map(|kind| DrainWarning { kind, name: "data".into(), tasks: vec!["db.1".into()], text: String::new() });
             let effects = DrainEffects::of(row.as_slice(), data.as_slice(), policy);
             let flags = Vec::from_iter(effects.obstacles.iter().filter_map(|text| text.rsplit(' ').next()));
             assert_eq!(flags, flag.as_slice(), "{outcome:?} {kind:?} {policy:?}");

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Service, State};
-use swarm_types::{NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, placement::Affinity, volumes::has_local_data};
+use swarm_types::{NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim, placement::Affinity};
 
 /// Bounds the search through `with` labels, and the rules that a cycle implies. The services of a longer cycle wait for each other.
 const REACHED_MAX: usize = 16;
@@ -197,8 +197,8 @@ impl<'a> ResolvedLabels<'a> {
         for related in partners.into_iter().chain(rivals).chain([service]) {
             let template = state.spec(related.current.template).expect("the state holds the template of every service");
             let spec = &related.current.spec;
-            let mut specs = state.sidecars_of(spec).map(|sidecar| &sidecar.current.spec).chain([spec]);
-            if can_move(related) && !specs.any(|spec| has_local_data(&spec.task_template)) {
+            let specs = state.sidecars_of(spec).map(|sidecar| &sidecar.current.spec).chain([spec]);
+            if can_move(related) && !specs.flat_map(|spec| DataClaim::of_spec(spec)).any(DataClaim::has_home) {
                 self.stateless.insert(related.id);
             }
             self.services.entry(related.id).or_insert_with(|| (related, Arc::new(Template::new(Arc::clone(template)))));

@@ -1,11 +1,12 @@
 //! Rejects the specs and updates with which two versions of a service cannot run side by side.
 
 use crate::revisions::canonical_spec;
-use swarm_state::Service;
-use swarm_types::{Mount, MountType, PublishMode, ServiceSpec, canary::CanaryPolicy};
-
-/// A volume of the local driver with one of these types is shared by all nodes.
-const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
+use swarm_state::{Service, State};
+use swarm_types::{
+    PublishMode, ServiceSpec,
+    canary::CanaryPolicy,
+    claims::{DataClaim, Storage},
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CanaryError {
@@ -40,17 +41,23 @@ pub fn check_canary_spec(spec: &ServiceSpec) -> Result<(), CanaryError> {
     if spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports).any(|port| port.publish_mode == PublishMode::Host) {
         return Err(CanaryError::HostPort);
     }
-    let mut mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-    mounts.find(|mount| is_local_storage(mount)).map_or(Ok(()), |mount| Err(CanaryError::LocalMount(mount.target.clone())))
+    check_claims(spec)
 }
 
-/// An anonymous volume belongs to one task.
-fn is_local_storage(mount: &Mount) -> bool {
-    let is_shared = mount.volume_options.iter().flat_map(|options| &options.driver_config).any(|driver| {
-        !["", "local"].contains(&driver.name.as_str())
-            || driver.options.get("type").is_some_and(|kind| NETWORK_FILE_SYSTEMS.contains(&kind.as_str()))
-    });
-    matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only && !mount.source.is_empty() && !is_shared
+/// A canary task gets sidecars too. A stored pair passes while its claims stay, so that it can be scaled.
+pub fn check_canary_sidecars(state: &State, spec: &ServiceSpec) -> Result<(), CanaryError> {
+    let check = |spec: &ServiceSpec| match state.primary_of(spec) {
+        Some(primary) if CanaryPolicy::of(&primary.current.spec).count > 0 => check_claims(spec),
+        _ if CanaryPolicy::of(spec).count > 0 => state.sidecars_of(spec).try_for_each(|sidecar| check_claims(&sidecar.current.spec)),
+        _ => Ok(()),
+    };
+    let stored = state.service_named(&spec.name).map(|service| &*service.current.spec);
+    check(spec).or_else(|error| stored.filter(|old| old.task_template == spec.task_template && check(old).is_err()).map(drop).ok_or(error))
+}
+
+fn check_claims(spec: &ServiceSpec) -> Result<(), CanaryError> {
+    let claim = DataClaim::of_spec(spec).find(|claim| claim.writes() && (claim.has_home() || claim.storage == Storage::Device));
+    claim.map_or(Ok(()), |claim| Err(CanaryError::LocalMount(claim.mount.target.clone())))
 }
 
 /// Checks a service after an update. Its ports and VIPs follow the current spec, and lead to the tasks of both versions.

@@ -4,7 +4,6 @@
 //! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
 //! - Only a promotion, or a spec without the label, gives the new spec to a replica.
 //! - A proxy that does not report prevents an automatic promotion.
-//! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
 
 mod checks;
 mod commands;
@@ -12,7 +11,7 @@ mod comparison;
 mod judge;
 mod status;
 
-pub use checks::{CanaryError, check_canary_spec, check_canary_update};
+pub use checks::{CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update};
 pub use commands::promote_canary;
 pub(crate) use commands::{ROLLED_BACK, continue_or_start_canary, roll_back_canary};
 pub use judge::{CanaryJudge, ProxyReport};

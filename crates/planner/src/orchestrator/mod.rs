@@ -22,7 +22,7 @@ use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, 
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
-use swarm_types::volumes::local_volume_sources;
+use swarm_types::claims::DataClaim;
 use update::canary;
 
 /// After [`Progress::Partial`], `dirty` holds the slots that the next pass must reconcile.
@@ -72,7 +72,7 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
 
 /// Runs before the pass stops a task, so that its successor finds the record.
 fn record_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) {
-    if pass.service().active_specs().all(|stored| local_volume_sources(&stored.spec.task_template).next().is_none()) {
+    if !pass.service().active_specs().flat_map(|stored| DataClaim::of_spec(&stored.spec)).any(DataClaim::has_home) {
         return;
     }
     for key in pass.dirty_keys(dirty) {

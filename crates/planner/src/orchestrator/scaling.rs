@@ -6,6 +6,7 @@ use crate::{
     predicates::is_desired,
     service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
+    volumes::mounts::{accepts_loss, group_claims},
 };
 use std::{
     cmp::Ordering,
@@ -13,7 +14,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, TaskState};
+use swarm_types::{NodeId, TaskState, claims::DataClaim};
 
 /// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
@@ -105,7 +106,9 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
         ranked.push((rank, key));
     }
     ranked.sort_by_key(|(rank, _)| *rank); // The sort is stable, so the order above breaks ties.
-    if pass.planning.volumes.binds_service(&pass.service()) {
+    let service = pass.service();
+    let has_home = !accepts_loss(&service.current.spec) && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
+    if has_home || pass.planning.volumes.has_sticky_data(&service) {
         // A service that is created again has the slots from 1, and must find the data that was in use last.
         ranked.sort_by_key(|(_, key)| *key);
     }

@@ -2,11 +2,16 @@
 
 use crate::{
     accounting::affinities::Affinities,
-    orchestrator::replacement::settings::has_single_writer_storage,
-    predicates::{has_anonymous_volume, has_open_relocation, is_live, is_on_node},
+    predicates::{has_open_relocation, is_live, is_on_node},
+    service_status::replicas,
+    volumes::mounts::has_anonymous_data,
 };
 use swarm_state::{Service, State};
-use swarm_types::{MountType, RestartCondition, TaskState, UpdateState, host_access::HostOption, volumes::is_local_volume};
+use swarm_types::{
+    RestartCondition, TaskState, UpdateState,
+    claims::{DataClaim, Storage},
+    host_access::HostOption,
+};
 
 /// Returns why no task of the service may move.
 pub(super) fn exclusion_reason(state: &State, service: &Service, affinities: &Affinities) -> Option<String> {
@@ -14,18 +19,17 @@ pub(super) fn exclusion_reason(state: &State, service: &Service, affinities: &Af
     let update = service.update.as_ref().map(|update| update.state);
     let mut placed = state.tasks_of_service(service.id).filter(|task| is_live(task) && is_on_node(task));
     let follower = affinities.rules(service.id).and_then(|rules| state.service(*rules.followers.first()?));
-    let storage_of_sidecar =
-        |sidecar: &Service| Some(format!("its sidecar {} {}", sidecar.current.spec.name, describe_storage(state, sidecar)?));
+    let storage_of_sidecar = |sidecar: &Service| {
+        Some(format!("its sidecar {} {}", sidecar.current.spec.name, describe_claim(state, sidecar, replicas(service))?))
+    };
     Some(if service.job.is_some() {
         "it is a job".to_owned()
     } else if spec.mode.global.is_some() {
         "it is a global service".to_owned()
-    } else if let Some(storage) = describe_storage(state, service) {
+    } else if let Some(storage) = describe_claim(state, service, replicas(service)) {
         format!("it {storage}")
     } else if let Some(reason) = state.sidecars_of(spec).find_map(|sidecar| storage_of_sidecar(sidecar)) {
         reason
-    } else if has_single_writer_storage(state, service) {
-        "it has a volume that must not get a second writer".to_owned()
     } else if let Some(follower) = follower {
         format!("service {} must run with it", follower.current.spec.name)
     } else if spec.task_template.restart_policy.as_ref().is_some_and(|policy| policy.condition == RestartCondition::None) {
@@ -40,20 +44,18 @@ pub(super) fn exclusion_reason(state: &State, service: &Service, affinities: &Af
 }
 
 /// Read-only mounts, anonymous volumes and named devices count too, because another node has other contents.
-fn describe_storage(state: &State, service: &Service) -> Option<String> {
+fn describe_claim(state: &State, service: &Service, replicas: u64) -> Option<String> {
     if service.current.spec.labels.contains_key(HostOption::Device.label()) {
         return Some("uses a device of its node".to_owned());
     }
-    let mut mounts = service.current.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-    let local = mounts.find(|mount| {
-        mount.kind == MountType::Bind || mount.kind == MountType::Volume && mount.source.is_empty() || is_local_volume(mount)
-    });
-    if local.is_none() && state.tasks_of_service(service.id).any(|task| has_anonymous_volume(task)) {
-        return Some("has a local volume that its image declares".to_owned());
-    }
-    local.map(|mount| match mount.kind {
-        MountType::Bind => format!("mounts the path {} of its node", mount.source),
-        _ if mount.source.is_empty() => format!("has a local volume at {}", mount.target),
-        _ => format!("has the local volume {}", mount.source),
+    let describe = |claim: DataClaim<'_>| match claim.storage {
+        Storage::Bind | Storage::Device => Some(format!("mounts the path {} of its node", claim.source())),
+        Storage::Anonymous => Some(format!("has a local volume at {}", claim.mount.target)),
+        Storage::Volume => Some(format!("has the local volume {}", claim.source())),
+        Storage::Network => claim.has_single_writer(replicas).then(|| "has a volume that must not get a second writer".to_owned()),
+    };
+    DataClaim::of_spec(&service.current.spec).find_map(describe).or_else(|| {
+        let has_data = state.tasks_of_service(service.id).any(|task| is_live(task) && has_anonymous_data(state, task));
+        has_data.then(|| "has a local volume that its image declares".to_owned())
     })
 }

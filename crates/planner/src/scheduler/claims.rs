@@ -9,10 +9,10 @@ use super::{
 };
 use crate::{
     accounting::loads::Loads,
-    predicates::{has_anonymous_volume, is_unplaced},
+    predicates::{is_live, is_unplaced},
     specs::template::Templates,
     status_text::is_rejected_by,
-    volumes::{binding::Binding, records::VolumeRecords},
+    volumes::{binding::Binding, mounts::has_anonymous_data, records::VolumeRecords},
 };
 use std::collections::BTreeSet;
 use swarm_state::{State, Task};
@@ -47,7 +47,7 @@ pub(super) fn node_to_claim(state: &State, request: &PlacementRequest<'_>, data_
         let request = PlacementRequest::of(state, *id, &rival.template);
         // The rival could take a partner of the service along, and the next claim would chase both.
         let may_move = rival.is_stateless
-            && !state.tasks_of_service(*id).any(|task| has_anonymous_volume(task))
+            && !state.tasks_of_service(*id).any(|task| is_live(task) && has_anonymous_data(state, task))
             && (rules.with.is_empty() || loads.affinities.rules(*id).is_none_or(|rules| rules.followers.is_empty()));
         let fitting = loads.nodes().map(|(node, _)| node).filter(|node| may_move && request.check(*node, loads).is_ok());
         rivals.push((*id, fitting.take(2).collect::<Vec<_>>()));

@@ -24,7 +24,7 @@ use crate::{
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::Template},
-    volumes::mounts::slot_volumes,
+    volumes::mounts::slot_data,
 };
 use filters::{FilterFailures, PlacementRequest};
 use rank::{NodeChoice, NodeQueue};
@@ -54,10 +54,19 @@ pub(crate) fn schedule(
 ) -> (Vec<PlacementFailure>, Progress) {
     let mut placement_failures = Vec::new();
     let mut progress = Progress::Complete;
-    // A sidecar has no choice of nodes, so it gets the resources that its predecessor has freed.
-    let order = |id| (!is_sidecar_service(pass.state, id), affinity::placement_order(id, pass.loads));
-    let services: BTreeSet<_> = marked.iter().chain(waiting).map(|id| (order(*id), *id)).collect();
-    for (_, service) in services {
+    if marked.is_empty() && !pass.loads.is_changed() {
+        return (placement_failures, progress);
+    }
+    let mut returning = BTreeSet::from_iter(marked.union(waiting).copied().filter(|id| !volumes::returning_tasks(pass, *id).is_empty()));
+    // A sidecar and a task with data have no choice of nodes, so they get the resources that their predecessors have freed.
+    let order = |id| (!is_sidecar_service(pass.state, id), !returning.contains(&id), affinity::placement_order(id, pass.loads));
+    let services: BTreeSet<_> = marked.union(waiting).map(|id| (order(*id), *id)).collect();
+    let mut reserved = Vec::new();
+    for (order, service) in services {
+        if matches!(order, (true, true, _)) && !returning.is_empty() {
+            reserved = std::mem::take(&mut returning).into_iter().flat_map(|id| volumes::returning_tasks(pass, id)).collect();
+            reserved.iter().for_each(|task| pass.loads.replace(None, Some(task), pass.templates));
+        }
         if !marked.contains(&service) && !pass.loads.is_changed() {
             continue;
         }
@@ -68,6 +77,7 @@ pub(crate) fn schedule(
             place_tasks(pass, service, &template, tasks, &mut placement_failures);
         }
     }
+    reserved.iter().for_each(|task| pass.loads.replace(Some(task), None, pass.templates));
     (placement_failures, progress)
 }
 
@@ -125,7 +135,7 @@ fn place_tasks(
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    let has_volumes = !slot_volumes(pass.state, template.spec.id, 1).is_empty();
+    let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty();
     let tasks = if has_volumes { volumes::place_bound_tasks(pass, &request, tasks, &mut reasons) } else { tasks };
     let to_record: Vec<_> = tasks.iter().filter(|_| has_volumes).map(|(key, task)| (*key, task.id)).collect();
     let (preset, mut free): (Group, Group) = tasks.into_iter().partition(|(_, task)| task.node_id.is_some());

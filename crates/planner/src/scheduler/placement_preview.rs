@@ -5,6 +5,7 @@ use super::{
     affinity::placement_order,
     claims::node_to_claim,
     filters::{Filter, FilterFailures, PlacementRequest},
+    volumes::choose_node,
 };
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
@@ -15,35 +16,69 @@ use crate::{
         spec_diff::is_up_to_date,
         template::{Template, Templates},
     },
+    volumes::{
+        binding::Binding,
+        mounts::{group_claims, slot_data},
+        records::VolumeRecords,
+        warnings::{departure_warnings, replacement_warnings},
+    },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState, sidecar::is_sidecar};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, sidecar::is_sidecar};
 
 /// Bounds the time of a preview. Further tasks count as fitting.
 const PLACEMENTS_MAX: usize = 20_000;
+/// A task with data counts as this many, because its placement may check all nodes.
+const DATA_PLACEMENT_COST: usize = 20;
+
+#[derive(Debug, Default)]
+pub struct PlacementForecast {
+    pub failures: Vec<PlacementFailure>,
+    /// Names the data that the new tasks leave behind or endanger.
+    pub data_warnings: Vec<(ServiceId, String)>,
+}
 
 /// Places the missing tasks of the stored services in this order, partners first, as if their outdated and surplus tasks had stopped.
 #[must_use]
-pub fn preview_placement(state: &State, services: &[ServiceId]) -> Vec<PlacementFailure> {
+pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementForecast {
     if services.is_empty() {
-        return Vec::new();
+        return PlacementForecast::default();
     }
-    let mut preview = PlacementPreview { templates: Templates::of(state), loads: Loads::default(), placements_left: PLACEMENTS_MAX };
+    let mut preview = PlacementPreview {
+        templates: Templates::of(state),
+        loads: Loads::default(),
+        records: VolumeRecords::new(state),
+        placements_left: PLACEMENTS_MAX,
+    };
     preview.loads.affinities = Affinities::of(state);
     state.nodes().for_each(|node| preview.loads.set_node(node.id(), Some(node.clone())));
     let changed: BTreeSet<_> = services.iter().collect();
     let mut services: Vec<_> =
         services.iter().filter_map(|id| state.service(*id)).map(|service| (service, kept_tasks(state, service))).collect();
     services.sort_by_key(|(service, _)| placement_order(service.id, &preview.loads));
-    let others = state.tasks().filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id))).map(|task| &**task);
+    let others = state
+        .tasks()
+        .filter(|task| task.service_id.is_none_or(|id| !changed.contains(&id) && state.service(id).is_some()))
+        .map(|task| &**task);
     let kept = || services.iter().flat_map(|(_, kept)| kept).copied();
     let kept_ids: BTreeSet<_> = kept().map(|task| task.id).collect();
     let stays = |task: &Task| kept_ids.contains(&task.id) || task.service_id.is_none_or(|id| !changed.contains(&id));
     for task in others.chain(kept()).filter(|task| task.primary().and_then(|id| state.task(id)).is_none_or(|primary| stays(primary))) {
         preview.loads.replace(None, Some(task), &preview.templates);
     }
-    services.iter().filter_map(|(service, kept)| preview.place_service(state, service, kept)).collect()
+    let mut forecast = PlacementForecast::default();
+    for (service, kept) in &services {
+        let has_data = concurrent_tasks(service).is_some() && group_claims(state, service).any(DataClaim::has_home);
+        forecast.failures.extend(if has_data {
+            preview.place_slots(state, service, kept)
+        } else {
+            preview.place_service(state, service, kept)
+        });
+        let warnings = [departure_warnings(&preview.records, service), replacement_warnings(&preview.records, service)];
+        forecast.data_warnings.extend(warnings.concat().into_iter().map(|warning| (service.id, warning)));
+    }
+    forecast
 }
 
 fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
@@ -62,15 +97,50 @@ fn concurrent_tasks(service: &Service) -> Option<usize> {
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-struct PlacementPreview {
+struct PlacementPreview<'a> {
+    records: VolumeRecords<'a>,
     templates: Templates,
     loads: Loads,
     placements_left: usize,
 }
 
-impl PlacementPreview {
+impl PlacementPreview<'_> {
+    /// Places each slot as its data allows. A volume without a record counts as new.
+    fn place_slots(&mut self, state: &State, service: &Service, kept: &[&Task]) -> Option<PlacementFailure> {
+        let Self { templates, loads, records, placements_left } = self;
+        let spec = service.current.template;
+        let request = PlacementRequest::of(state, service.id, templates.get(spec)?);
+        let live = BTreeSet::from_iter(state.tasks_of_service(service.id).filter(|task| is_live(task)).map(|task| task.slot));
+        let kept = BTreeSet::from_iter(kept.iter().map(|task| task.slot));
+        let slots = live.difference(&kept).copied().chain((1..).filter(|slot| !live.contains(slot)));
+        let mut failure = None;
+        for slot in slots.take((concurrent_tasks(service)? - kept.len()).min(*placements_left / DATA_PLACEMENT_COST)) {
+            *placements_left -= DATA_PLACEMENT_COST;
+            let mut task = Task { service_id: Some(service.id), slot, ..Task::new(TaskId::from_random([0; 16]), spec, service.updated_at) };
+            task.job_iteration = service.job.map(|job| job.job_iteration);
+            for name in slot_data(state, spec, slot) {
+                records.edit(&name);
+            }
+            let binding = records.binding(&task, templates);
+            let home = binding.home().filter(|_| matches!(binding, Binding::Node { .. }));
+            let may_claim = !matches!(binding, Binding::Blocked(_));
+            match choose_node(records, binding, None, &request, loads, &BTreeSet::new()) {
+                Ok((node, generic)) => {
+                    records.record_placement(&task, node, service.updated_at);
+                    task = Task { node_id: Some(node), desired_state: TaskState::Running, generic_resources: generic.into(), ..task };
+                    task.status.state = TaskState::Assigned;
+                    loads.replace(None, Some(&task), templates);
+                    request.sidecars.add_loads(&task, loads, templates);
+                }
+                Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
+                Err(reason) => failure.get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason }).tasks += 1,
+            }
+        }
+        failure
+    }
+
     fn place_service(&mut self, state: &State, service: &Service, kept: &[&Task]) -> Option<PlacementFailure> {
-        let Self { templates, loads, placements_left } = self;
+        let Self { templates, loads, placements_left, .. } = self;
         let request = PlacementRequest::of(state, service.id, templates.get(service.current.template)?);
         let mut task = Task::new(TaskId::from_random([0; 16]), service.current.template, service.updated_at);
         task.service_id = Some(service.id);

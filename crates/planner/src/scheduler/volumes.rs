@@ -9,13 +9,18 @@ use super::{
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     planning_pass::PlanningPass,
+    predicates::{is_desired, is_ready, may_become_ready},
+    sidecars::sidecars_of,
     slots::SlotKey,
     specs::template::Templates,
-    volumes::{binding::Binding, commands::VolumeError, records::VolumeRecords, upkeep::SEARCHING},
+    volumes::{binding::Binding, commands::VolumeError, mounts::group_claims, records::VolumeRecords, upkeep::SEARCHING},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{Node, State, Task};
-use swarm_types::{NodeId, ServiceId, TaskId, TaskState};
+use swarm_types::{NodeId, ServiceId, TaskId, TaskState, claims::DataClaim};
 
 /// Returns the tasks that no volume binds. The others are placed one by one, because each placement may bind the next task.
 pub(super) fn place_bound_tasks(
@@ -27,13 +32,13 @@ pub(super) fn place_bound_tasks(
     let service = request.service;
     let spec = request.template.spec.id;
     // A slot that has data goes first, so that a new slot does not take its node.
-    tasks.sort_by_cached_key(|(_, task)| !matches!(pass.volumes.binding(task, pass.templates), Binding::Node { .. }));
+    tasks.sort_by_cached_key(|(_, task)| pass.volumes.binding(task, pass.templates).home().is_none());
     let failing = failing_nodes(pass, service, spec);
     let mut unbound = Group::new();
     // Saves a check of all nodes for each further task that does not fit.
     let mut last_failure: Option<(Binding, String)> = None;
     for (key, task) in tasks {
-        match pass.volumes.binding(&task, pass.templates) {
+        match settle_binding(pass, request, &task) {
             Binding::Unbound => unbound.push((key, task)),
             binding if task.node_id.is_some_and(|node| binding.allows(node)) => unbound.push((key, task)),
             Binding::Search if task.status.message == SEARCHING => {}
@@ -60,6 +65,55 @@ pub(super) fn place_bound_tasks(
     unbound
 }
 
+/// Decides whether a task that is not sticky waits for its home. A task that would start at once also waits for a former writer.
+fn settle_binding(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &Task) -> Binding {
+    let binding = match pass.volumes.binding(task, pass.templates) {
+        Binding::Home { node, volume } if task.node_id.is_none() && will_fit(pass, request, task, node) => Binding::Node { node, volume },
+        Binding::Home { .. } => Binding::Unbound,
+        binding => binding,
+    };
+    let node = task.node_id.or(binding.home()).filter(|node| pass.state.node(*node).is_some_and(|node| is_ready(node)));
+    let node = node.filter(|_| task.desired_state > TaskState::Ready);
+    node.and_then(|node| pass.explain_former_writer(task, node)).map_or(binding, Binding::Blocked)
+}
+
+/// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node that has lost its session may return.
+fn will_fit(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &Task, id: NodeId) -> bool {
+    let Some(node) = pass.state.node(id) else { return false };
+    if !is_ready(node) {
+        return may_become_ready(node) && request.template.fits(node);
+    }
+    if request.check(id, pass.loads).is_ok() {
+        return true;
+    }
+    let drafted = |stored: &Arc<Task>| pass.tasks(stored.service_id?, SlotKey::of(stored)).iter().find(|it| it.id == stored.id).cloned();
+    let tasks = Vec::from_iter(pass.state.tasks_of_node(id).filter_map(drafted));
+    let is_leaving = |other: &&Arc<Task>| !is_desired(other) || (other.service_id, other.slot) == (task.service_id, task.slot);
+    let leaving = BTreeSet::from_iter(tasks.iter().filter(is_leaving).map(|other| other.id));
+    let with_sidecars = tasks.iter().filter(|other| other.primary().into_iter().chain([other.id]).any(|id| leaving.contains(&id)));
+    pass.loads.without(with_sidecars.map(|other| &**other), pass.templates, |loads| request.check(id, loads).is_ok())
+}
+
+/// Returns the load of the service's pending tasks that will fit on the node of their data, with their sidecars.
+pub(super) fn returning_tasks(pass: &mut PlanningPass<'_>, service: ServiceId) -> Vec<Task> {
+    let state = pass.state;
+    let mut returning = Vec::new();
+    if state.service(service).is_none_or(|service| !group_claims(state, service).any(DataClaim::has_home)) {
+        return returning;
+    }
+    for (_, task) in pass.unplaced(service).into_iter().filter(|(_, task)| task.node_id.is_none()) {
+        if let Some((node, template)) = pass.volumes.binding(&task, pass.templates).home().zip(pass.template(task.spec))
+            && will_fit(pass, &PlacementRequest::of(state, service, template), &task, node)
+        {
+            let mut load = Task { node_id: Some(node), replaced: true, ..Task::new(task.id, task.spec, pass.now) };
+            load.status.state = TaskState::Assigned;
+            returning.extend(sidecars_of(state, service).map(|sidecar| Task { spec: sidecar.current.template, ..load.clone() }));
+            returning.push(load);
+        }
+    }
+    returning
+}
+
 /// Ignores a task that stays pending.
 pub(super) fn record_placement(pass: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey, id: TaskId) {
     if let Some(task) = pass.tasks(service, key).iter().find(|task| task.id == id && task.status.state == TaskState::Assigned)
@@ -80,6 +134,11 @@ pub(super) fn choose_node(
 ) -> Result<NodeChoice, String> {
     let mut request = request.clone();
     let mut failures = FilterFailures::default();
+    if let Binding::Home { node, .. } | Binding::New { preferred: Some(node), .. } = binding
+        && let (Ok(generic), None) = (request.check(node, loads), preset)
+    {
+        return Ok((node, generic));
+    }
     match binding {
         Binding::Blocked(reason) => return Err(reason),
         Binding::Node { node, volume } => {
@@ -87,8 +146,8 @@ pub(super) fn choose_node(
                 if preset.is_some() { Err("its primary is on another node") } else { request.check(node, loads).map_err(Filter::describe) };
             return generic.map(|generic| (node, generic)).map_err(|failure| records.explain_wait(&volume, node, failure));
         }
-        Binding::New { excluded } => request.excluded_nodes = excluded,
-        Binding::Unbound | Binding::Search => {}
+        Binding::New { excluded, .. } => request.excluded_nodes = excluded,
+        Binding::Unbound | Binding::Home { .. } | Binding::Search => {}
     }
     loads.sort();
     let choice = NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
@@ -129,10 +188,13 @@ impl<'a> TargetCheck<'a> {
     fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
         let Some((service, template)) = task.service_id.zip(self.templates.get(task.spec)) else { return Ok(()) };
         let request = PlacementRequest::of(self.state, service, template);
-        let generic = request.check(node.id(), &self.loads).map_err(|filter| VolumeError::Unfit {
-            node: node.api.description.hostname.clone(),
-            service: template.spec.service_name.clone(),
-            reason: filter.describe(),
+        let generic = request.check(node.id(), &self.loads).map_err(|filter| {
+            let node = node.api.description.hostname.clone();
+            let service = template.spec.service_name.clone();
+            match filter {
+                Filter::Constraint => VolumeError::Constrained { node, service },
+                _ => VolumeError::Unfit { node, service, reason: filter.describe() },
+            }
         })?;
         let mut placed = Task { node_id: Some(node.id()), generic_resources: generic.into(), ..task.clone() };
         placed.status.state = TaskState::Assigned;

@@ -12,6 +12,7 @@ use crate::{
     planning_pass::PlanningPass,
     predicates::{is_desired, is_on_node},
     slots::SlotKey,
+    volumes::mounts::group_claims,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{Event, Object, Service, State, Task};
-use swarm_types::{ServiceId, TaskId, Timestamp, sidecar::is_sidecar, volumes::has_local_data};
+use swarm_types::{ServiceId, TaskId, Timestamp, claims::DataClaim, sidecar::is_sidecar};
 
 /// Within this time a sidecar that fits in the place of its predecessor has begun to take it.
 const MOVE_DELAY: Duration = Duration::from_secs(5);
@@ -57,8 +58,7 @@ pub(crate) fn attach(task: &mut Task, primary: &Task) {
 /// with local data stays.
 pub(crate) fn outgrown_slots(pass: &PlanningPass<'_>, primary: &Service) -> BTreeMap<SlotKey, Timestamp> {
     let sidecars = || pass.state.sidecars_of(&primary.current.spec);
-    let mut specs = sidecars().map(|sidecar| &sidecar.current).chain(primary.active_specs());
-    if sidecars().next().is_none() || specs.any(|stored| has_local_data(&stored.spec.task_template)) {
+    if sidecars().next().is_none() || group_claims(pass.state, primary).any(DataClaim::has_home) {
         return BTreeMap::new();
     }
     let views = sidecars().filter_map(|sidecar| pass.views.get(&sidecar.id));

@@ -1,19 +1,20 @@
 //! Decides on which nodes the volumes of a task allow it to run.
 
 use super::{
-    mounts::{is_sticky, owner_of, slot_volumes},
-    records::{COPIES_MAX, VolumeRecords, lasting_slot},
+    mounts::{accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims, written},
+    records::{COPIES_MAX, HomeRank, VolumeRecords, is_of_stack},
 };
 use crate::{
-    predicates::{is_desired, is_ready},
+    predicates::{is_desired, is_ready, may_become_ready},
     service_status::replicas,
-    specs::template::Templates,
+    specs::{constraint::parse_constraints, template::Templates},
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, Task, Volume, VolumeCopy};
 use swarm_types::{
-    Availability, NodeId, NodeState,
-    volumes::{MovePhase, is_local_volume, sticky_label},
+    Availability, NodeId, NodeState, ServiceSpec,
+    claims::{CopyCondition, SHARED_LABEL, is_bind_path},
+    volumes::{MovePhase, sticky_label},
 };
 
 /// Starts the error of every task that waits because of a volume.
@@ -29,6 +30,13 @@ pub(crate) enum Binding {
     /// The slot has no data yet.
     New {
         excluded: BTreeSet<NodeId>,
+        /// Has other data that a service needs together with that of the slot.
+        preferred: Option<NodeId>,
+    },
+    /// The data is not sticky. The task leaves its node only if that cannot run it.
+    Home {
+        node: NodeId,
+        volume: String,
     },
     Node {
         node: NodeId,
@@ -39,10 +47,14 @@ pub(crate) enum Binding {
 }
 
 impl Binding {
+    pub(crate) fn home(&self) -> Option<NodeId> {
+        if let Self::Node { node, .. } | Self::Home { node, .. } = self { Some(*node) } else { None }
+    }
+
     pub(crate) fn allows(&self, candidate: NodeId) -> bool {
         match self {
-            Self::Unbound => true,
-            Self::New { excluded } => !excluded.contains(&candidate),
+            Self::Unbound | Self::Home { .. } => true,
+            Self::New { excluded, .. } => !excluded.contains(&candidate),
             Self::Node { node, .. } => *node == candidate,
             Self::Search | Self::Blocked(_) => false,
         }
@@ -55,34 +67,42 @@ struct SlotRequest<'r, 'a> {
     templates: &'r Templates,
     owner: &'r Service,
     task: &'r Task,
+    written: BTreeSet<String>,
 }
 
 impl VolumeRecords<'_> {
     /// `task` has a node only if it can run on no other: it is global, a sidecar, or the successor in a move.
     pub(crate) fn binding(&self, task: &Task, templates: &Templates) -> Binding {
-        let names = slot_volumes(self.state, task.spec, task.slot);
-        if names.is_empty() || super::queries::awaits_volumes(self.state, task) {
+        let names = slot_data(self.state, task.spec, task.slot);
+        if names.is_empty() || awaits_volumes(self.state, task) {
             return Binding::Unbound;
         }
         let volumes: Vec<&Volume> = names.iter().filter_map(|name| self.get(name)).map(|volume| &**volume).collect();
-        let binding = match task.service_id.and_then(|id| owner_of(self.state, id)) {
-            Some(owner) => SlotRequest { records: self, templates, owner, task }.bind(&volumes, volumes.len() == names.len()),
-            None => Binding::Unbound,
+        let owner = task.service_id.and_then(|id| owner_of(self.state, id));
+        let written = written(slot_claims(self.state, task.spec, task.slot));
+        let binding =
+            owner.map_or(Binding::Unbound, |owner| SlotRequest { records: self, templates, owner, task, written }.bind(&names, &volumes));
+        let Some(node) = task.node_id.or(binding.home()) else { return binding };
+        let damage = |volume: &Volume| {
+            let copy = volume.copies.get(&node).filter(|_| binding.home().is_some())?;
+            copy.condition.explain(&volume.name, &copy.hostname).map(|(cause, advice)| format!("{cause}: {advice}"))
         };
-        let node = task.node_id.or(if let Binding::Node { node, .. } = binding { Some(node) } else { None });
-        node.and_then(|node| volumes.iter().find_map(|volume| self.obstacle(volume, node))).map_or(binding, Binding::Blocked)
+        let mut claimed = volumes.iter().filter(|volume| owner.is_some() || !is_bind_path(&volume.name));
+        claimed.find_map(|volume| self.obstacle(volume, node).or_else(|| damage(volume))).map_or(binding, Binding::Blocked)
     }
 
     /// Returns why no task may mount the volume on this node.
     fn obstacle(&self, volume: &Volume, node: NodeId) -> Option<String> {
         let name = &volume.name;
         if let Some(moving) = self.move_of(volume)
-            && (moving.target == node || moving.source == node && moving.phase != MovePhase::Copying)
+            && [moving.source, moving.target].contains(&node)
+            && (moving.phase != MovePhase::Copying || volume.current_copies().all(|(id, _)| id != node))
         {
             return Some(format!("volume {name} is moving to node {}", self.state.hostname(moving.target)));
         }
         let host = &volume.copies.get(&node).filter(|copy| copy.state == CopyState::Kept)?.hostname;
-        let command = if self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down) { "rm" } else { "forget" };
+        let is_up = self.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
+        let command = if is_up && !is_bind_path(name) { "rm" } else { "forget" };
         Some(format!(
             "volume {name} has an outdated copy on node {host}: drop it with `swarm volume {command} --node {host} {name}`, \
              or return to it with `swarm volume adopt {name} {host}`"
@@ -91,16 +111,22 @@ impl VolumeRecords<'_> {
 
     /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if that node accepts tasks.
     pub(crate) fn explain_wait(&self, name: &str, node: NodeId, failure: &str) -> String {
+        let host = self.get(name).and_then(|volume| volume.copies.get(&node)).map_or("", |copy| &copy.hostname);
+        let has_several = self.get(name).is_some_and(|volume| volume.current_copies().nth(1).is_some());
+        let [on, from] = ["node", "from"].map(|flag| if has_several { format!("--{flag} {host} {name}") } else { name.to_owned() });
         let Some(node) = self.state.node(node) else {
-            let host = self.get(name).and_then(|volume| volume.copies.get(&node)).map_or("", |copy| &copy.hostname);
             return format!(
-                "volume {name} is on node {host}, which was removed: run `swarm volume adopt {name} NODE` if the host has joined again, \
-                 or give up the data with `swarm volume forget {name}`"
+                "volume {name} is on node {host}, which was removed: run `swarm volume adopt {from} NODE` if the host has joined again, \
+                 or give up the data with `swarm volume forget {on}`"
             );
         };
-        let moving = format!("run `swarm volume move {name} NODE`");
+        let moving = if is_bind_path(name) {
+            format!("copy the files and run `swarm volume adopt {from} NODE`")
+        } else {
+            format!("run `swarm volume move {from} NODE`")
+        };
         let detail = match (node.api.status.state, node.api.spec.availability) {
-            (NodeState::Down, _) => format!("is down: start it, or give up the data with `swarm volume forget {name}`"),
+            (NodeState::Down, _) => format!("is down: start it, or give up the data with `swarm volume forget {on}`"),
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
@@ -111,44 +137,110 @@ impl VolumeRecords<'_> {
 }
 
 impl SlotRequest<'_, '_> {
-    fn bind(&self, volumes: &[&Volume], are_all_recorded: bool) -> Binding {
-        let state = self.records.state;
+    fn bind(&self, names: &BTreeSet<String>, volumes: &[&Volume]) -> Binding {
         let spec = &self.owner.current.spec;
-        let is_bound = is_sticky(state, spec)
-            || volumes.iter().any(|volume| self.records.binds(volume, self.owner))
-            || sticky_label(&spec.labels).is_none() && self.sharers().iter().any(|other| is_sticky(state, &other.current.spec));
-        if !is_bound {
+        if let Some(name) = self.written.first().filter(|_| self.task.canary) {
+            return Binding::Blocked(format!("volume {name} allows no canary, which would start empty or be a second writer"));
+        }
+        let is_sticky = names.iter().any(|name| self.records.is_sticky_data(name, spec)) || self.records.has_sticky_data(self.owner);
+        if !is_sticky && accepts_loss(spec) {
             return Binding::Unbound;
         }
-        if !are_all_recorded {
+        if names.iter().any(|name| !is_bind_path(name) && self.records.get(name).is_none()) {
             return Binding::Search;
         }
-        match self.find_data(volumes) {
-            Ok(Some((node, volume))) => Binding::Node { node, volume: volume.name.clone() },
-            Ok(None) => self.bind_new(volumes),
-            Err(reason) => Binding::Blocked(reason),
+        if !is_sticky {
+            return self.find_home(volumes);
+        }
+        // A move takes only volumes along, so the slot's own volumes decide before its binds.
+        let has_volume = volumes.iter().any(|volume| !is_bind_path(&volume.name) && self.own_copy(volume).is_some());
+        let decides = |volume: &&Volume| !is_bind_path(&volume.name) || !has_volume && self.own_copy(volume).is_some();
+        let (deciding, paths): (Vec<_>, Vec<_>) = volumes.iter().copied().partition(decides);
+        match self.find_data(&deciding).transpose().or_else(|| self.find_data(&paths).transpose()) {
+            Some(Ok((node, volume))) => {
+                let place = format!("on the node of volume {}, which the task needs too:", volume.name);
+                self.explain_sibling(volumes, node, &place).map_or(Binding::Node { node, volume: volume.name.clone() }, Binding::Blocked)
+            }
+            Some(Err(reason)) => Binding::Blocked(reason),
+            None => self.bind_new(volumes),
         }
     }
 
-    /// Names an outdated copy if the task has no other node.
+    fn find_home(&self, volumes: &[&Volume]) -> Binding {
+        let suits = |node| self.records.state.node(node).is_some_and(|node| may_become_ready(node)) && self.fits(node);
+        let homes = volumes.iter().flat_map(|volume| {
+            self.records.likely_homes(volume, &self.owner.current.spec, self.task).into_iter().map(|(rank, node)| {
+                let is_empty = volume.copies[&node].condition == CopyCondition::Empty;
+                (rank > HomeRank::Former, !suits(node), rank, is_empty, is_bind_path(&volume.name), node, &volume.name)
+            })
+        });
+        homes.min().map_or(Binding::Unbound, |(.., node, name)| Binding::Home { node, volume: name.clone() })
+    }
+
+    /// Whether the constraints allow the node. A removed node passes.
+    fn fits(&self, node: NodeId) -> bool {
+        self.records.state.node(node).zip(self.templates.get(self.task.spec)).is_none_or(|(node, template)| template.fits(node))
+    }
+
+    /// Names an outdated copy or another replica if the task has no other node.
     fn bind_new(&self, volumes: &[&Volume]) -> Binding {
-        let excluded = self.excluded_nodes(volumes);
-        let template = self.templates.get(self.task.spec);
-        let candidates = || self.records.state.nodes().filter(|node| is_ready(node) && template.is_none_or(|template| template.fits(node)));
+        let related = self.related_data();
+        let excluded = self.excluded_nodes(volumes, &related);
+        let candidates = || {
+            self.records
+                .state
+                .nodes()
+                .filter(|node| self.task.node_id.map_or(is_ready(node) && self.fits(node.id()), |own| own == node.id()))
+        };
         if excluded.is_empty() || candidates().any(|node| !excluded.contains(&node.id())) {
-            return Binding::New { excluded };
+            let homes = related.iter().filter_map(|name| self.records.get(name)).flat_map(|volume| volume.homes());
+            let preferred = homes.map(|(node, _)| node).find(|node| self.task.slot == 1 && !excluded.contains(node));
+            return Binding::New { excluded, preferred };
         }
         let obstacle = volumes.iter().find_map(|volume| {
             let mut copies =
                 volume.copies.iter().filter(|(_, copy)| candidates().any(|node| node.api.description.hostname == copy.hostname));
             copies.find_map(|(node, _)| self.records.obstacle(volume, *node))
         });
-        obstacle.map_or(Binding::New { excluded }, Binding::Blocked)
+        let reason = obstacle.or_else(|| {
+            candidates().find_map(|node| self.explain_sibling(volumes, node.id(), "on each node that the task could use: add a node,"))
+        });
+        reason.map_or(Binding::New { excluded, preferred: None }, Binding::Blocked)
     }
 
-    fn sharers(&self) -> Vec<&Service> {
-        let names = slot_volumes(self.records.state, self.task.spec, 1);
-        names.iter().flat_map(|name| self.records.sharers(name, self.owner)).collect()
+    /// Returns the names that must be on one node, because a chain of services mounts them together.
+    fn related_data(&self) -> BTreeSet<String> {
+        let mut unvisited = Vec::from_iter(slot_data(self.records.state, self.task.spec, 1));
+        let mut names = BTreeSet::from_iter(unvisited.clone());
+        while let Some(name) = unvisited.pop() {
+            for user in self.records.users.beside(&name, &self.owner.current.spec) {
+                let mounted = spec_claims(user.spec, None, 1).map(|(name, _)| name);
+                unvisited.extend(mounted.filter(|name| !is_bind_path(name) && names.insert(name.clone())));
+            }
+        }
+        names
+    }
+
+    fn explain_sibling(&self, volumes: &[&Volume], node: NodeId, place: &str) -> Option<String> {
+        let name = &volumes.iter().find(|volume| self.has_sibling(volume, node))?.name;
+        Some(format!(
+            "volume {name} has another replica as its writer {place} \
+             add {{{{.Task.Slot}}}} to its name, or list its target in the label {SHARED_LABEL}"
+        ))
+    }
+
+    /// Whether the slot would join another replica as a writer, although no spec asks for that.
+    fn has_sibling(&self, volume: &Volume, node: NodeId) -> bool {
+        let spec = &self.owner.current.spec;
+        let is_labelled =
+            |spec: &ServiceSpec| sticky_label(&spec.labels) == Some(true) || volume.sticky_service.as_ref() == Some(&spec.name);
+        // A database with the label does not share its files because a helper without it mounts them.
+        let has_equal_writer = || {
+            let mut writers = self.records.users.beside(&volume.name, spec).into_iter().filter(|user| user.is_writer && user.is_stored);
+            writers.any(|user| !is_labelled(spec) || is_labelled(user.spec))
+        };
+        let copy = volume.copies.get(&node).filter(|copy| copy.condition != CopyCondition::Exempt && self.written.contains(&volume.name));
+        copy.is_some_and(|copy| !copy.has_slot(&spec.name, self.task.slot) && self.is_of_other_slot(node, copy)) && !has_equal_writer()
     }
 
     /// Returns the node that has the slot's data, and a volume on it.
@@ -172,7 +264,7 @@ impl SlotRequest<'_, '_> {
 
     fn own_copy(&self, volume: &Volume) -> Option<NodeId> {
         let slot = lasting_slot(self.task)?;
-        volume.current_copies().find(|(_, copy)| copy.has_slot(&self.owner.current.spec.name, slot)).map(|(node, _)| node)
+        volume.homes().find(|(_, copy)| copy.has_slot(&self.owner.current.spec.name, slot)).map(|(node, _)| node)
     }
 
     /// Chooses the copy for a slot that has none. `None` stands for a new one.
@@ -180,13 +272,28 @@ impl SlotRequest<'_, '_> {
         let state = self.records.state;
         let name = &volume.name;
         let is_shared = self.shares(volume);
-        let mut copies: Vec<_> = volume.current_copies().collect();
+        let spec = &self.owner.current.spec;
+        let mut copies: Vec<_> = volume.homes().filter(|(_, copy)| is_of_stack(volume, copy.slots.keys(), spec)).collect();
         let has_service = |(_, copy): &(NodeId, &VolumeCopy)| copy.slots.keys().any(|service| state.service_named(service).is_some());
         let joins_others = is_shared && copies.iter().any(has_service);
         if joins_others {
             copies.retain(has_service);
         }
-        if let (true, [(node, _)]) = (is_shared, &copies[..]) {
+        // A job avoids the copy of a slot that scaling has removed, and then returns to the one that it has used.
+        let is_live = |copy: &VolumeCopy| {
+            copy.slots
+                .iter()
+                .any(|(name, slots)| state.service_named(name).zip(slots.first()).is_some_and(|(it, slot)| *slot <= replicas(it)))
+        };
+        if lasting_slot(self.task).is_none() {
+            let rank = |(node, copy): &(NodeId, &VolumeCopy)| (self.fits(*node), is_live(copy), copy.slots.contains_key(&spec.name));
+            let best = copies.iter().map(rank).max();
+            copies.retain(|copy| Some(rank(copy)) == best);
+            copies.truncate(if is_bind_path(name) { 1 } else { usize::MAX });
+        }
+        if let (true, [(node, _)]) = (is_shared, &copies[..])
+            && !self.has_sibling(volume, *node)
+        {
             return Ok(Some(*node));
         }
         copies.retain(|(node, copy)| !self.is_of_other_slot(*node, copy));
@@ -198,8 +305,11 @@ impl SlotRequest<'_, '_> {
                 Ok(None)
             };
         };
-        let template = self.templates.get(self.task.spec);
-        copies.retain(|(node, _)| state.node(*node).zip(template).is_none_or(|(node, template)| template.fits(node)));
+        copies.retain(|(node, _)| self.fits(*node));
+        if copies.is_empty() && is_bind_path(name) {
+            // Each host has its own files under a path such as `/var/log`.
+            return Ok(None);
+        }
         // If each copy gets a slot, no choice leaves data unused.
         let takers = if is_shared && !joins_others { 1 } else { self.count_slots_without_copy(volume) };
         if copies.len() as u64 <= takers {
@@ -216,10 +326,9 @@ impl SlotRequest<'_, '_> {
 
     /// Whether the task needs the data of other tasks, instead of a copy for its own slot.
     fn shares(&self, volume: &Volume) -> bool {
-        let spec = &self.owner.current.spec;
-        let mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-        let only_reads = mounts.filter(|mount| is_local_volume(mount) && mount.source == volume.name).map(|mount| mount.read_only).min();
-        lasting_slot(self.task).is_none() || only_reads == Some(true) || self.records.sharers(&volume.name, self.owner).next().is_some()
+        lasting_slot(self.task).is_none()
+            || !self.written.contains(&volume.name)
+            || self.records.users.beside(&volume.name, &self.owner.current.spec).iter().any(|user| user.is_stored)
     }
 
     /// A slot above the replica count keeps its copy only while it has a task, because a new service numbers its slots from 1.
@@ -231,7 +340,7 @@ impl SlotRequest<'_, '_> {
 
     /// Counts the slots that mount this name and have no copy, including the slot of the task.
     fn count_slots_without_copy(&self, volume: &Volume) -> u64 {
-        let is_in_all_slots = |slot| slot_volumes(self.records.state, self.task.spec, slot + 1).contains(&volume.name);
+        let is_in_all_slots = |slot| slot_data(self.records.state, self.task.spec, slot + 1).contains(&volume.name);
         if !lasting_slot(self.task).is_some_and(is_in_all_slots) {
             return 1;
         }
@@ -240,8 +349,9 @@ impl SlotRequest<'_, '_> {
         total.saturating_sub(slots.map(|slots| slots.range(..=total).count() as u64).sum()).max(1)
     }
 
-    /// A new copy avoids outdated copies and moves. It also avoids the nodes that a sharing service cannot use, if another node remains.
-    fn excluded_nodes(&self, volumes: &[&Volume]) -> BTreeSet<NodeId> {
+    /// A new copy avoids outdated copies, moves and other replicas. It also avoids the nodes that a related service cannot use, if
+    /// another node remains.
+    fn excluded_nodes(&self, volumes: &[&Volume], related: &BTreeSet<String>) -> BTreeSet<NodeId> {
         let state = self.records.state;
         let moves = volumes.iter().filter_map(|volume| self.records.move_of(volume));
         let mut excluded: BTreeSet<NodeId> = moves.flat_map(|moving| [moving.source, moving.target]).collect();
@@ -250,10 +360,14 @@ impl SlotRequest<'_, '_> {
             let has_copy = |node: &Node| node.id() == *id || node.api.description.hostname == copy.hostname;
             excluded.extend(state.nodes().filter(|node| has_copy(node)).map(|node| node.id()));
         }
-        let specs = self.sharers().into_iter().map(|other| other.current.template).chain([self.task.spec]);
-        let templates: Vec<_> = specs.filter_map(|spec| self.templates.get(spec)).collect();
-        let suits_all = |node: &Node| templates.iter().all(|template| template.fits(node));
-        if templates.len() > 1 && self.task.node_id.is_none() && state.nodes().any(|node| suits_all(node)) {
+        excluded.extend(volumes.iter().flat_map(|volume| volume.copies.keys().filter(|node| self.has_sibling(volume, **node))));
+        let users = related.iter().flat_map(|name| self.records.users.beside(name, &self.owner.current.spec));
+        let placements = users.filter_map(|user| user.spec.task_template.placement.as_ref());
+        let constraints = Vec::from_iter(placements.flat_map(|placement| parse_constraints(&placement.constraints).unwrap_or_default()));
+        let template = self.templates.get(self.task.spec);
+        let suits_all = |node: &Node| template.is_none_or(|own| own.fits(node)) && constraints.iter().all(|it| it.matches(node));
+        let remains = |node: &Node| suits_all(node) && !excluded.contains(&node.id());
+        if !constraints.is_empty() && self.task.node_id.is_none() && state.nodes().any(|node| remains(node)) {
             excluded.extend(state.nodes().filter(|node| !suits_all(node)).map(|node| node.id()));
         }
         excluded

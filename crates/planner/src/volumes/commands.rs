@@ -5,8 +5,9 @@ use super::{
     records::{VolumeRecords, release_slot},
 };
 use crate::predicates::{is_desired, is_on_node};
+use std::time::Duration;
 use swarm_state::{Change, CopyState, Node, State, Task, Volume, VolumeCopy};
-use swarm_types::{NodeId, NodeState, TaskState, Timestamp};
+use swarm_types::{NodeId, NodeState, TaskState, Timestamp, claims::CopyCondition};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
@@ -26,6 +27,17 @@ pub enum VolumeError {
     GlobalUser(String),
     #[error("node {node} already has a volume {volume}")]
     Occupied { volume: String, node: String },
+    #[error("volume {volume} on node {node} has the data of another replica of service {service}")]
+    Sibling { volume: String, service: String, node: String },
+    #[error("{0} is a path of its host, which no move copies: copy it yourself, and run `swarm volume adopt {0} NODE`")]
+    Bind(String),
+    #[error("{0}: {1}")]
+    Unusable(String, String),
+    #[error(
+        "node {node} cannot run service {service}: scheduling constraints not satisfied; change them together with the label \
+         swarm.volume.sticky=true, and the task keeps running until you repeat the move"
+    )]
+    Constrained { node: String, service: String },
     #[error("the request names no node")]
     NoNode,
     #[error("the slot must have the form SERVICE.NUMBER")]
@@ -49,17 +61,22 @@ pub fn forget_volume(state: &State, name: &str, node: &str) -> Result<Vec<Change
         let is_named = |(id, copy): &(&NodeId, &VolumeCopy)| copy.state == CopyState::Kept && names_copy(state, node, **id, copy);
         stored.copies.iter().find(is_named).map(|(id, _)| *id).filter(|_| matches!(error, VolumeError::NotOnNode { .. })).ok_or(error)
     })?;
-    // A task that its agent rejects for a missing volume must not prevent this.
-    require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
     let mut records = VolumeRecords::new(state);
     let copy = &stored.copies[&node];
+    if copy.left_by.is_some() && !copy.slots.is_empty() && copy.condition != CopyCondition::Lost {
+        // The other slots keep their data.
+        records.edit(name).copies.entry(node).and_modify(|copy| copy.left_by = None);
+        return Ok(records.changes());
+    }
+    // A task that its agent rejects for a missing volume must not prevent this.
+    require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
-    let is_bound = stored.is_pinned || users.any(|service| records.binds(stored, service));
+    let is_bound = stored.is_pinned || users.any(|service| records.is_sticky_data(name, &service.current.spec));
     let may_return = state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down);
     let volume = records.edit(name);
     if is_bound && may_return && copy.state == CopyState::InUse {
         // A new slot would otherwise start on the old files.
-        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), ..copy.clone() });
+        volume.copies.insert(node, VolumeCopy { state: CopyState::Kept, slots: [].into(), left_by: None, ..copy.clone() });
         volume.is_pinned = true;
     } else {
         volume.copies.remove(&node);
@@ -78,6 +95,7 @@ pub fn adopt_volume(state: &State, name: &str, node: &Node, from: &str, now: Tim
             // The replicas would all get one copy.
             return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
         }
+        from.map_or(Ok(()), |from| require_no_sibling(volume, from, node))?;
         replaced.extend(volume.current_copies().map(|(id, _)| id).filter(|id| *id != node.id() && from.is_none_or(|from| from == *id)));
     }
     replaced.iter().try_for_each(|id| require_unused(state, name, *id, is_on_node))?;
@@ -116,16 +134,28 @@ pub fn adopt_slot_volume(
 /// Gives the slots of the `sources` to `target`, and keeps the sources as outdated.
 pub(crate) fn transfer_slots(volume: &mut Volume, sources: &[NodeId], target: &Node, now: Timestamp) {
     // The clock of an earlier leader may have been ahead.
-    let recorded_at = volume.copies.get(&target.id()).map_or(now, |copy| copy.recorded_at.max(now));
+    let known = volume.copies.values().map(|copy| if let CopyCondition::Superseded(at) = copy.condition { at } else { copy.recorded_at });
+    let recorded_at = known.map(|at| at.after(Duration::from_millis(1))).fold(now, Timestamp::max);
     let mut new = VolumeCopy::new(target, CopyState::InUse, recorded_at);
     for (_, old) in volume.copies.iter_mut().filter(|(id, _)| sources.contains(id) || **id == target.id()) {
         old.state = CopyState::Kept;
+        old.left_by = None;
         for (service, slots) in std::mem::take(&mut old.slots) {
             new.slots.entry(service).or_default().extend(slots);
         }
     }
     volume.copies.insert(target.id(), new);
     volume.is_pinned = true;
+}
+
+/// Two replicas with a copy each must not end on one.
+pub(crate) fn require_no_sibling(volume: &Volume, source: NodeId, target: &Node) -> Result<(), VolumeError> {
+    let Some(present) = volume.copies.get(&target.id()).filter(|_| source != target.id()) else { return Ok(()) };
+    let mut services =
+        volume.copies[&source].slots.iter().filter(|(service, slots)| !slots.is_empty() && present.slots.contains_key(*service));
+    services.next().map_or(Ok(()), |(service, _)| {
+        Err(VolumeError::Sibling { volume: volume.name.clone(), service: service.clone(), node: present.hostname.clone() })
+    })
 }
 
 pub(crate) fn idle_volume<'a>(state: &'a State, name: &str) -> Result<&'a Volume, VolumeError> {

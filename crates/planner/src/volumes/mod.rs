@@ -1,16 +1,22 @@
-//! Keeps tasks with the data in their local volumes.
+//! Owns the rule that local data has one home and one writer.
 //!
-//! `records` notes on which node each slot has its volumes, and `binding` derives where its next task may run. `commands` holds the
-//! operator's changes. `volume_moves` starts and ends a move, and `orchestrator/causes/volume_move.rs` replaces its tasks.
+//! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a name. `records` notes on which node each
+//! slot has its data, `binding` derives where its next task may run, and `writers` when it may start. `conditions` exchanges the records
+//! with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends a move, and
+//! `orchestrator/causes/volume_move.rs` replaces its tasks.
 //!
 //! Invariants:
-//! - A task and the record of its volumes are placed in one batch.
-//! - A bound slot never chooses one of several copies while another would stay unused.
+//! - A task and the record of its data are placed in one batch. If it leaves data behind, that batch says so.
+//! - A sticky slot never chooses one of several copies while another would stay unused.
 //! - Between the stop on the source and the switch, no task may start on either node.
 
 pub(crate) mod binding;
 pub(crate) mod commands;
+pub(crate) mod conditions;
 pub(crate) mod mounts;
 pub(crate) mod queries;
 pub(crate) mod records;
 pub(crate) mod upkeep;
+mod users;
+pub(crate) mod warnings;
+pub(crate) mod writers;

@@ -1,9 +1,10 @@
-//! Resolves the names of the local volumes that a task mounts.
+//! Lists the claims of tasks and services, and resolves them to the names of their records.
 
-use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Service, State, Task};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
+use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
-    NodeId, ServiceId, ServiceSpec, SpecId,
+    NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
+    claims::{DISPOSABLE_LABEL, DataClaim, Storage, declared_targets},
     volumes::{expand_source, local_volume_sources, sticky_label},
 };
 
@@ -17,17 +18,69 @@ pub(crate) fn resolve_name(source: &str, service: Option<ServiceId>, service_nam
     })
 }
 
-pub(crate) fn own_volumes(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = String> {
-    state.spec(spec).into_iter().flat_map(move |spec| {
-        local_volume_sources(&spec.template).filter_map(move |source| resolve_name(source, spec.service_id, &spec.service_name, slot))
+/// Includes the stable spec during a canary, and the sidecars.
+pub fn group_claims<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = DataClaim<'a>> {
+    let sidecars = state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current);
+    service.active_specs().chain(sidecars).flat_map(|stored| DataClaim::of_spec(&stored.spec))
+}
+
+/// Whether the task has a volume that ends with it. Only the agent sees a `VOLUME` of the image, and it does not report the target. So
+/// any disposable target that is not a named mount stands for it.
+#[must_use]
+pub fn has_anonymous_data(state: &State, task: &Task) -> bool {
+    let is_reported = task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume);
+    task.service_id.filter(|_| is_reported).and_then(|id| state.service(id)).is_some_and(|service| {
+        let spec = &service.current.spec;
+        let mounts = || spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+        let is_named = |target| mounts().any(|mount| !mount.source.is_empty() && Path::new(&mount.target) == target);
+        DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
+            || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
     })
 }
 
-/// Includes the volumes of the sidecars, which run on the same node.
-pub(crate) fn slot_volumes(state: &State, spec: SpecId, slot: u64) -> BTreeSet<String> {
+/// Returns the claims of a spec that have a record.
+pub(crate) fn spec_claims(spec: &ServiceSpec, id: Option<ServiceId>, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
+    DataClaim::of_spec(spec)
+        .filter(|claim| claim.has_home())
+        .filter_map(move |claim| Some((resolve_name(claim.source(), id, &spec.name, slot)?, claim)))
+}
+
+/// The current labels count, because their change replaces no task.
+pub(crate) fn own_claims(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
+    state.spec(spec).into_iter().flat_map(move |spec| {
+        let labels = spec.service_id.and_then(|id| state.service(id)).map_or(&spec.service_labels, |service| &service.current.spec.labels);
+        let claims = DataClaim::of_template(&spec.template, labels).filter(|claim| claim.has_home());
+        claims.filter_map(move |claim| Some((resolve_name(claim.source(), spec.service_id, &spec.service_name, slot)?, claim)))
+    })
+}
+
+/// Includes the claims of the sidecars, which run on the same node.
+pub(crate) fn slot_claims(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = (String, DataClaim<'_>)> {
     let service = state.spec(spec).and_then(|spec| state.service(spec.service_id?));
     let sidecars = service.into_iter().flat_map(|service| state.sidecars_of(&service.current.spec));
-    sidecars.map(|sidecar| sidecar.current.template).chain([spec]).flat_map(|spec| own_volumes(state, spec, slot)).collect()
+    sidecars.map(|sidecar| sidecar.current.template).chain([spec]).flat_map(move |spec| own_claims(state, spec, slot))
+}
+
+pub(crate) fn own_data(state: &State, spec: SpecId, slot: u64) -> impl Iterator<Item = String> {
+    own_claims(state, spec, slot).map(|(name, _)| name)
+}
+
+pub(crate) fn slot_data(state: &State, spec: SpecId, slot: u64) -> BTreeSet<String> {
+    slot_claims(state, spec, slot).map(|(name, _)| name).collect()
+}
+
+pub(crate) fn written<'a>(claims: impl Iterator<Item = (String, DataClaim<'a>)>) -> BTreeSet<String> {
+    claims.filter(|(_, claim)| claim.writes()).map(|(name, _)| name).collect()
+}
+
+/// The tasks of a job or a canary have no data of their own.
+pub(crate) fn lasting_slot(task: &Task) -> Option<u64> {
+    (task.job_iteration.is_none() && !task.canary).then_some(task.slot)
+}
+
+/// Whether the label `false` accepts that a task starts without its data.
+pub(crate) fn accepts_loss(spec: &ServiceSpec) -> bool {
+    sticky_label(&spec.labels) == Some(false)
 }
 
 /// Returns the service whose slots own the data: the primary of a sidecar, or else the service itself. Returns `None` if that service is
@@ -45,15 +98,37 @@ pub fn is_sticky(state: &State, spec: &ServiceSpec) -> bool {
         || state.sidecars_of(spec).any(|sidecar| sticky_label(&sidecar.current.spec.labels) == Some(true))
 }
 
-/// Returns the tasks of a node that mount the volume, including ended ones.
+/// Returns the tasks of a node that mount the volume, including ended ones and those that do not claim it.
 pub fn volume_users<'a>(state: &'a State, name: &str, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
-    state.tasks_of_node(node).filter(move |task| own_volumes(state, task.spec, task.slot).any(|own| own == name))
+    state.tasks_of_node(node).filter(move |task| {
+        let volumes = state.spec(task.spec).into_iter().flat_map(|spec| {
+            local_volume_sources(&spec.template).filter_map(|source| resolve_name(source, spec.service_id, &spec.service_name, task.slot))
+        });
+        volumes.chain(own_data(state, task.spec, task.slot)).any(|own| own == name)
+    })
 }
 
 /// Like [`volume_users`] for several volumes. Includes the primaries of sidecars, and has the same order on all managers.
 pub(crate) fn group_users<'a>(state: &'a State, names: &BTreeSet<String>, node: NodeId) -> Vec<&'a Arc<Task>> {
-    let mut users: Vec<_> =
-        state.tasks_of_node(node).filter(|task| !slot_volumes(state, task.spec, task.slot).is_disjoint(names)).collect();
+    let mut users: Vec<_> = state.tasks_of_node(node).filter(|task| !slot_data(state, task.spec, task.slot).is_disjoint(names)).collect();
     users.sort_by_key(|task| task.id);
     users
+}
+
+/// Whether the task, or the primary of a sidecar, is a successor that waits on the target of a move.
+#[must_use]
+pub fn awaits_volumes(state: &State, task: &Task) -> bool {
+    let task = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
+    let brings_volume = |moving: &VolumeMove| {
+        task.node_id == Some(moving.target)
+            && !replaces_used_copy(state, moving)
+            && !slot_data(state, task.spec, task.slot).is_disjoint(&moving.volumes)
+    };
+    task.slot > 0 && task.desired_state == TaskState::Ready && state.volumes().active_moves().any(|moving| brings_volume(moving))
+}
+
+/// Whether the move takes data to slots that have started without it. They stop without successors, because they are on the target.
+pub(crate) fn replaces_used_copy(state: &State, moving: &VolumeMove) -> bool {
+    let mut volumes = moving.volumes.iter().filter_map(|name| state.volumes().named(name));
+    volumes.any(|volume| volume.current_copies().any(|(node, _)| node == moving.target))
 }

@@ -1,17 +1,23 @@
 //! Records on which node each slot has its volumes.
 
-use super::mounts::{is_sticky, own_volumes, owner_of, slot_volumes};
-use crate::predicates::{is_desired, is_on_node};
+use super::{
+    mounts::{accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims, slot_data, written},
+    users::UserIndex,
+};
+use crate::{
+    predicates::{is_desired, is_end_unconfirmed, is_on_node},
+    service_status::replicas,
+};
 use std::{
-    cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use swarm_state::{Change, CopyState, Node, Object, Service, State, Task, Volume, VolumeCopy, VolumeMove};
+use swarm_state::{Change, CopyState, Departure, Node, Object, Service, State, Task, Volume, VolumeCopy, VolumeMove};
 use swarm_types::{
-    NodeId, TaskState, Timestamp,
+    NodeId, NodeState, ServiceSpec, TaskState, Timestamp,
     access::stack_of,
+    claims::{CopyCondition, is_bind_path},
     volumes::{MovePhase, sticky_label},
 };
 
@@ -22,18 +28,31 @@ const UNBOUND_COPIES_MAX: usize = 32;
 /// Beyond this many services, a copy forgets those that are removed.
 const SERVICES_PER_COPY_MAX: usize = 16;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum HomeRank {
+    Own,
+    /// The slot has left it.
+    Former,
+    /// The slot has it, and has not started on it.
+    Planned,
+    /// Another service writes it. Only a job or a reader seeks it.
+    OfWriter,
+    /// A job, a reader or a removed service has used it.
+    LastUsed,
+    Unused,
+}
+
 /// The records of a state, with the changes of one pass.
 pub(crate) struct VolumeRecords<'a> {
     pub(super) state: &'a State,
-    drafts: BTreeMap<String, Arc<Volume>>,
+    pub(super) drafts: BTreeMap<String, Arc<Volume>>,
     move_drafts: Vec<VolumeMove>,
-    /// The services that mount each name in their first slot.
-    mounters: OnceCell<BTreeMap<String, Vec<&'a Service>>>,
+    pub(super) users: UserIndex<'a>,
 }
 
 impl<'a> VolumeRecords<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
-        Self { state, drafts: BTreeMap::new(), move_drafts: Vec::new(), mounters: OnceCell::new() }
+        Self { state, drafts: BTreeMap::new(), move_drafts: Vec::new(), users: UserIndex::new(state) }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Arc<Volume>> {
@@ -70,63 +89,116 @@ impl<'a> VolumeRecords<'a> {
         self.state.volumes().volume_move(volume.move_id?)
     }
 
-    /// Returns the other services that mount the name in their first slot.
-    pub(super) fn sharers(&self, name: &str, owner: &Service) -> impl Iterator<Item = &'a Service> {
-        let state = self.state;
-        let mounters = self.mounters.get_or_init(|| {
-            let mut mounters: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
-            for service in state.services() {
-                for name in own_volumes(state, service.current.template, 1) {
-                    mounters.entry(name).or_default().extend(owner_of(state, service.id).map(|owner| &**owner));
+    /// Whether the slots of `owner` wait for the node of this data.
+    pub(super) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
+        let record = self.get(name);
+        record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some())
+            || is_sticky(self.state, owner)
+            || !accepts_loss(owner)
+                && (record
+                    .is_some_and(|volume| volume.sticky_service.is_some() && is_of_stack(volume, volume.sticky_service.iter(), owner))
+                    || self.users.beside(name, owner).iter().any(|user| is_sticky(self.state, user.spec)))
+    }
+
+    pub(crate) fn has_sticky_data(&self, service: &Service) -> bool {
+        slot_data(self.state, service.current.template, 1).iter().any(|name| self.is_sticky_data(name, &service.current.spec))
+    }
+
+    /// Returns the copies that may hold the data of a task that is not sticky. A copy with a lower rank is more likely to.
+    pub(super) fn likely_homes(&self, volume: &Volume, owner: &ServiceSpec, task: &Task) -> Vec<(HomeRank, NodeId)> {
+        let slot = lasting_slot(task);
+        let is_writer = slot.is_some() && written(slot_claims(self.state, task.spec, task.slot)).contains(&volume.name);
+        let is_removed = |service: &str| self.state.service_named(service).is_none();
+        let rank = |copy: &VolumeCopy| {
+            let is_listed = copy.slots.contains_key(&owner.name);
+            let has_writer = || {
+                let mut others = self.users.of(&volume.name).iter();
+                others.any(|user| user.is_writer && user.is_stored && copy.slots.contains_key(&user.spec.name))
+            };
+            match slot {
+                Some(slot) if copy.has_slot(&owner.name, slot) && copy.state == CopyState::InUse => Some(HomeRank::Own),
+                Some(_) if copy.is_left_by(&owner.name, slot) => Some(HomeRank::Former),
+                Some(slot) if is_listed => copy.has_slot(&owner.name, slot).then_some(HomeRank::Planned),
+                _ if !is_of_stack(volume, copy.slots.keys(), owner) => None,
+                Some(slot) if copy.slots.iter().any(|(service, slots)| slots.contains(&slot) && is_removed(service)) => {
+                    Some(HomeRank::LastUsed)
                 }
+                Some(_) if copy.slots.is_empty() && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service)) => None,
+                _ if has_writer() => (!is_writer).then_some(HomeRank::OfWriter),
+                _ => Some(if copy.slots.is_empty() { HomeRank::Unused } else { HomeRank::LastUsed }),
             }
-            mounters
-        });
-        mounters.get(name).into_iter().flatten().copied().filter(|service| service.id != owner.id)
+        };
+        volume.homes().filter_map(|(node, copy)| Some((rank(copy)?, node))).collect()
     }
 
-    /// Whether the slots of `owner` must stay with the volume.
-    pub(super) fn binds(&self, volume: &Volume, owner: &Service) -> bool {
-        let spec = &owner.current.spec;
-        let others = volume.copies.values().flat_map(|copy| copy.slots.keys()).filter(|name| **name != spec.name);
-        let mut others = others.filter_map(|name| self.state.service_named(name));
-        let was_sticky = || volume.sticky_service.as_ref().is_some_and(|name| self.state.service_named(name).is_none());
-        volume.is_pinned
-            || is_sticky(self.state, spec)
-            || sticky_label(&spec.labels).is_none() && (was_sticky() || others.any(|other| is_sticky(self.state, &other.current.spec)))
-    }
-
-    pub(crate) fn binds_service(&self, service: &Service) -> bool {
-        slot_volumes(self.state, service.current.template, 1)
-            .iter()
-            .filter_map(|name| self.get(name))
-            .any(|volume| self.binds(volume, service))
-    }
-
-    /// Records the volumes of a task that this pass assigns, and those of its future sidecars.
+    /// Records the data of a task that this pass assigns, and that of its future sidecars.
     pub(crate) fn record_placement(&mut self, task: &Task, node: NodeId, now: Timestamp) {
-        for name in slot_volumes(self.state, task.spec, task.slot) {
+        for name in slot_data(self.state, task.spec, task.slot) {
             self.record(&name, task, node, now);
+            self.record_label(&name, task);
+            self.drop_removed_slots(&name, task, node);
+            // The node may fail before it reports the task's files.
+            if self.get(&name).and_then(|volume| volume.copies.get(&node)).is_some_and(|copy| copy.condition == CopyCondition::Empty) {
+                self.edit(&name).copies.entry(node).and_modify(|copy| copy.condition = CopyCondition::Present);
+            }
         }
     }
 
-    /// Records the volumes of a slot's assigned tasks, which may be older than the records. Returns whether a record changed.
+    /// Records the data of a slot's assigned tasks, which may be older than the records. Returns whether a record changed.
     pub(crate) fn record_slot(&mut self, tasks: &[Arc<Task>], now: Timestamp) -> bool {
-        let newest = tasks.iter().rfind(|task| is_desired(task) && is_on_node(task)).map(|task| task.id);
+        // The sidecars of two tasks in one slot would take the record from each other.
+        let follows_slot = |task: &Task| {
+            task.primary().is_none_or(|id| self.state.task(id).is_some_and(|primary| is_desired(primary) && !primary.replaced))
+        };
+        let newest = tasks.iter().rfind(|task| is_desired(task) && is_on_node(task) && follows_slot(task)).map(|task| task.id);
         let mut is_changed = false;
         for task in tasks {
             let Some(node) = task.node_id else { continue };
-            for name in own_volumes(self.state, task.spec, task.slot) {
+            for name in own_data(self.state, task.spec, task.slot) {
                 is_changed |= Some(task.id) == newest && self.record(&name, task, node, now);
                 is_changed |= self.record_label(&name, task);
-                let copy = self.get(&name).and_then(|volume| volume.copies.get(&node));
-                if copy.is_some_and(|copy| copy.state == CopyState::Planned && has_used(task, copy)) {
-                    self.edit(&name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
-                    is_changed = true;
-                }
+                is_changed |= self.record_first_start(&name, task, node, tasks);
+                is_changed |= self.drop_removed_slots(&name, task, node);
             }
         }
         is_changed
+    }
+
+    /// A slot that scaling has removed from a copy with another slot would return as a second writer.
+    fn drop_removed_slots(&mut self, name: &str, task: &Task, node: NodeId) -> bool {
+        let state = self.state;
+        let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { return false };
+        let spec = &owner.current.spec;
+        let Some(slots) = self.get(name).and_then(|volume| volume.copies.get(&node)?.slots.get(&spec.name)) else { return false };
+        let has_task = |slot| state.tasks_of_node(node).any(|it| it.service_id == Some(owner.id) && it.slot == slot && is_desired(it));
+        let removed = Vec::from_iter(slots.iter().skip(1).copied().filter(|slot| *slot > replicas(owner) && !has_task(*slot)));
+        let is_changed = !removed.is_empty() && self.is_sticky_data(name, spec);
+        removed.into_iter().filter(|_| is_changed).for_each(|slot| release_slot(self.edit(name), &spec.name, slot));
+        is_changed
+    }
+
+    /// A node that has rejected all tasks of a slot has none of its data, so the next task may try another one.
+    fn record_first_start(&mut self, name: &str, task: &Task, node: NodeId, of_slot: &[Arc<Task>]) -> bool {
+        let Some(copy) = self.get(name).and_then(|volume| volume.copies.get(&node)).filter(|copy| copy.state == CopyState::Planned) else {
+            return false;
+        };
+        let is_rejected = |task: &Arc<Task>| task.status.state == TaskState::Rejected && !is_end_unconfirmed(task);
+        // A task that is not sticky leaves a silent node, where it may have started.
+        let may_run_unseen = || {
+            let owner = task.service_id.and_then(|id| owner_of(self.state, id)).filter(|_| is_on_node(task));
+            self.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down)
+                && owner.is_some_and(|it| !self.has_sticky_data(it))
+        };
+        if has_used(task, copy) || may_run_unseen() {
+            self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
+        } else if let Some(spec) = self.state.spec(task.spec).filter(|spec| copy.has_slot(&spec.service_name, task.slot))
+            && of_slot.iter().filter(|task| task.node_id == Some(node)).all(is_rejected)
+        {
+            release_slot(self.edit(name), &spec.service_name, task.slot);
+        } else {
+            return false;
+        }
+        true
     }
 
     /// Returns whether the record changed.
@@ -135,14 +207,11 @@ impl<'a> VolumeRecords<'a> {
         let service = task.service_id.filter(|id| owner_of(state, *id).is_some()).and_then(|id| state.service(id));
         let Some((service, volume)) = service.zip(self.get(name)) else { return false };
         let spec = &service.current.spec;
-        let has_label = sticky_label(&spec.labels) == Some(true);
-        let is_changed = match &volume.sticky_service {
-            Some(recorded) if *recorded == spec.name => !has_label,
-            Some(recorded) => has_label && state.service_named(recorded).is_none(),
-            None => has_label,
-        };
+        let Some(declared) = sticky_label(&spec.labels).map(|is_sticky| is_sticky.then(|| spec.name.clone())) else { return false };
+        let is_changed = volume.sticky_service != declared
+            && volume.sticky_service.as_ref().is_none_or(|recorded| *recorded == spec.name || state.service_named(recorded).is_none());
         if is_changed {
-            self.edit(name).sticky_service = has_label.then(|| spec.name.clone());
+            self.edit(name).sticky_service = declared;
         }
         is_changed
     }
@@ -152,17 +221,33 @@ impl<'a> VolumeRecords<'a> {
         let Some((owner, node)) = task.service_id.and_then(|id| owner_of(state, id)).zip(state.node(node)) else { return false };
         let spec = &owner.current.spec;
         let slot = lasting_slot(task);
-        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node)) {
+        // A move may fail, and the slot then returns to its binds.
+        if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node)) || awaits_volumes(state, task) {
             return false;
         }
+        let left = self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
         let volume = self.edit(name);
-        if volume.stack.is_empty() {
+        if volume.stack.is_empty() && (!is_bind_path(name) || volume.copies.is_empty()) {
             stack_of(&spec.labels).unwrap_or_default().clone_into(&mut volume.stack);
         }
+        let is_new_slot = slot.is_some_and(|slot| !volume.copies.values().any(|copy| copy.has_slot(&spec.name, slot)));
         if let Some(slot) = slot {
             release_slot(volume, &spec.name, slot);
         }
+        if let Some(left) = left.and_then(|node| volume.copies.get_mut(&node)) {
+            left.left_by = Some(Departure { service: spec.name.clone(), slot, at: now });
+            // A service that returns under an earlier name must find the newer copy.
+            left.slots.retain(|service, slots| state.service_named(service).is_some() && (*service != spec.name || !slots.is_empty()));
+        }
         let copy = volume.copies.entry(node.id()).or_insert_with(|| VolumeCopy::new(node, CopyState::Planned, now));
+        if copy.is_left_by(&spec.name, slot) {
+            copy.left_by = None;
+        }
+        if is_new_slot && written(slot_claims(state, task.spec, task.slot)).contains(name) {
+            // The slot succeeds that of a removed service.
+            copy.left_by.take_if(|left| state.service_named(&left.service).is_none());
+            copy.slots.retain(|service, slots| state.service_named(service).is_some() || !slots.remove(&task.slot) || !slots.is_empty());
+        }
         copy.slots.entry(spec.name.clone()).or_default().extend(slot);
         if copy.slots.len() > SERVICES_PER_COPY_MAX {
             copy.slots.retain(|service, _| state.service_named(service).is_some());
@@ -170,24 +255,48 @@ impl<'a> VolumeRecords<'a> {
         true
     }
 
+    /// Returns the copy that the task leaves behind if it starts on `node`. A task that is older than its record leaves only its own.
+    fn find_left_copy(&self, volume: &Volume, owner: &ServiceSpec, task: &Task, node: NodeId) -> Option<NodeId> {
+        let homes = self.likely_homes(volume, owner, task);
+        let has_data = |home: NodeId| volume.copies[&home].state == CopyState::InUse;
+        let (rank, home) = homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;
+        let is_a_guess = || {
+            let copy = &volume.copies[&home];
+            let is_new = task.status.state <= TaskState::Assigned && !self.is_sticky_data(&volume.name, owner);
+            let has_siblings = owner.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
+            let has_better = homes
+                .iter()
+                .any(|(own, home)| *home == node && (*own < rank || *own == rank && (rank != HomeRank::Unused || has_siblings)));
+            is_new && !has_better && copy.left_by.is_none() && copy.condition != CopyCondition::Empty
+        };
+        (!accepts_loss(owner) && !task.canary && (rank == HomeRank::Own || is_a_guess())).then_some(home)
+    }
+
     fn should_record(&self, volume: &Volume, owner: &Service, slot: Option<u64>, node: &Node) -> bool {
         let is_listed = |slots: &BTreeSet<u64>| slot.is_none_or(|slot| slots.contains(&slot));
         match volume.copies.get(&node.id()) {
             Some(copy) => copy.state != CopyState::Kept && !copy.slots.get(&owner.current.spec.name).is_some_and(is_listed),
             None if self.move_of(volume).is_some_and(|volume_move| volume_move.target == node.id()) => false,
-            None => volume.copies.len() < if self.binds(volume, owner) { COPIES_MAX } else { UNBOUND_COPIES_MAX },
+            None => {
+                volume.copies.len() < if self.is_sticky_data(&volume.name, &owner.current.spec) { COPIES_MAX } else { UNBOUND_COPIES_MAX }
+            }
         }
     }
 }
 
-/// The tasks of a job or a canary have no data of their own.
-pub(super) fn lasting_slot(task: &Task) -> Option<u64> {
-    (task.job_iteration.is_none() && !task.canary).then_some(task.slot)
+/// Whether `owner` may take over the data of these services, which may be removed. Many stacks bind a path such as `/var/log`.
+pub(super) fn is_of_stack<'s>(volume: &Volume, mut services: impl Iterator<Item = &'s String>, owner: &ServiceSpec) -> bool {
+    let stack = stack_of(&owner.labels).unwrap_or_default();
+    !is_bind_path(&volume.name)
+        || volume.stack == stack
+        || services.any(|name| *name == owner.name || name.starts_with(&format!("{stack}_")))
 }
 
 /// A task that ended before the record may have used a volume that the operator has deleted since.
 fn has_used(task: &Task, copy: &VolumeCopy) -> bool {
-    let started_at = task.running_since.or((task.status.state == TaskState::Complete).then_some(task.updated_at));
+    let has_started = task.status.state == TaskState::Complete
+        || task.status.container_status.as_ref().is_some_and(|it| it.exit_code != 0 || it.pid != 0);
+    let started_at = task.running_since.or(has_started.then_some(task.updated_at));
     task.status.state == TaskState::Running || started_at.is_some_and(|at| at >= copy.recorded_at)
 }
 

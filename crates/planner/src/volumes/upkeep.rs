@@ -1,7 +1,7 @@
-//! Creates the records that sticky tasks wait for, and bounds the records that no task uses.
+//! Creates the records that tasks wait for, and bounds the records that no task uses.
 
 use super::{
-    mounts::slot_volumes,
+    mounts::slot_data,
     records::{COPIES_MAX, VolumeRecords},
 };
 use crate::predicates::is_unplaced;
@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{Change, CopyState, Object, State, Task, Volume, VolumeCopy};
-use swarm_types::{NodeId, Timestamp};
+use swarm_types::{NodeId, Timestamp, claims::is_bind_path};
 
 /// The status message of a task with a volume that has no record.
 pub(crate) const SEARCHING: &str = "searching the nodes for the volumes of the task";
@@ -28,18 +28,19 @@ pub fn awaits_volume_search(task: &Task) -> bool {
 /// Returns the names that the leader must look up on all nodes.
 #[must_use]
 pub fn volumes_to_search(state: &State) -> Vec<String> {
-    let names = state.tasks().filter(|task| awaits_volume_search(task)).flat_map(|task| slot_volumes(state, task.spec, task.slot));
-    let names: BTreeSet<String> = names.filter(|name| state.volumes().named(name).is_none()).collect();
+    let names = state.tasks().filter(|task| awaits_volume_search(task)).flat_map(|task| slot_data(state, task.spec, task.slot));
+    let names: BTreeSet<String> = names.filter(|name| !is_bind_path(name) && state.volumes().named(name).is_none()).collect();
     names.into_iter().take(SEARCHED_NAMES_MAX).collect()
 }
 
-/// Records each of the `names`, with the nodes that reported it.
+/// Records each of the `names`, with the nodes that reported it. The records know no move, so a node rejects the source of one.
 #[must_use]
-pub fn record_search(state: &State, names: &[String], reports: &BTreeMap<NodeId, Vec<String>>, now: Timestamp) -> Vec<Change> {
+pub fn record_search(state: &State, names: &[String], reports: &BTreeMap<NodeId, Vec<String>>) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
     for name in names.iter().filter(|name| state.volumes().named(name).is_none()) {
         let nodes = reports.iter().filter(|(_, present)| present.contains(name)).filter_map(|(id, _)| state.node(*id));
-        records.edit(name).copies = nodes.take(COPIES_MAX).map(|node| (node.id(), VolumeCopy::new(node, CopyState::InUse, now))).collect();
+        records.edit(name).copies =
+            nodes.take(COPIES_MAX).map(|node| (node.id(), VolumeCopy::new(node, CopyState::InUse, Timestamp::default()))).collect();
     }
     records.changes()
 }
@@ -53,7 +54,7 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
         return Vec::new();
     }
     let slots = state.tasks().map(|task| (task.spec, task.slot)).chain(state.services().map(|service| (service.current.template, 1)));
-    let used: BTreeSet<String> = slots.flat_map(|(spec, slot)| slot_volumes(state, spec, slot)).collect();
+    let used: BTreeSet<String> = slots.flat_map(|(spec, slot)| slot_data(state, spec, slot)).collect();
     let unused = volumes.iter().filter(|volume| volume.move_id.is_none() && !used.contains(&volume.name));
     let (empty, mut unused): (Vec<&Arc<Volume>>, Vec<_>) = unused.partition(|volume| volume.copies.is_empty());
     unused.sort_by_key(|volume| (&volume.stack, !volume.is_pinned, Reverse(volume.version)));

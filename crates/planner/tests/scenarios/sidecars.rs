@@ -67,7 +67,7 @@ fn a_node_must_hold_and_suit_the_whole_group() {
     world = world.service_with("log", 1, sidecar_of("web", 1)).service_with("tls", 1, sidecar_of("web", 2));
     world.update("tls", constrain(&["node.hostname==n2"]));
     let reason = "no suitable node (insufficient resources on 1 node; scheduling constraints not satisfied on 1 node)";
-    let preview = preview_placement(&world.state, &["web", "log", "tls"].map(|name| world.get(name).id));
+    let preview = preview_placement(&world.state, &["web", "log", "tls"].map(|name| world.get(name).id)).failures;
     assert_eq!(Vec::from_iter(preview.iter().map(|failure| (failure.tasks, &*failure.reason))), [(1, reason)]);
     world.settle();
     assert_eq!(["web", "log", "tls"].map(|name| world.spread(name)), [[0, 1]; 3]);

@@ -1,5 +1,7 @@
 //! Tests that tasks stay with their local volumes, and that a move takes both to another node.
 
+mod claims;
+
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};
 use std::{sync::Arc, time::Duration};
 use swarm_planner::*;
@@ -29,11 +31,10 @@ fn both(first: impl FnOnce(&mut ServiceSpec), second: impl FnOnce(&mut ServiceSp
 
 /// Settles after a search that finds each unknown volume on these nodes.
 fn searched(mut world: World, nodes: &[&str]) -> World {
+    world.filled = nodes.iter().map(|node| world.node_id(node)).collect();
     world.settle();
-    let names = volumes_to_search(&world.state);
-    let reports = nodes.iter().map(|node| (world.node_id(node), names.clone())).collect();
-    world.commit(Actor::Planner, record_search(&world.state, &names, &reports, world.now));
-    world.settled()
+    world.filled.clear();
+    world
 }
 
 /// Runs `db.1` on n1.
@@ -223,9 +224,9 @@ fn a_flood_of_unused_records_displaces_only_those_of_its_own_stack() {
 
 #[test]
 fn a_move_takes_all_users_and_their_volumes_and_starts_none_before_the_switch() {
-    let mut world = searched(database().service_with("backup", 1, mount("data dumps")), &[]);
+    let mut world = searched(database().service_with("backup", 1, mount("data dumps-{{.Task.Slot}}")), &[]);
     start(&mut world, "data", "n3").unwrap();
-    assert_eq!(Vec::from_iter(&last_move(&world).volumes), ["data", "dumps"]);
+    assert_eq!(Vec::from_iter(&last_move(&world).volumes), ["data", "dumps-1"]);
     advance_to(&mut world, MovePhase::Preparing);
     world.step();
     assert!(awaits_volumes(&world.state, &world.newest("db.1")));
@@ -423,12 +424,15 @@ fn a_drain_sees_an_idle_schedule_and_not_a_service_that_accepts_the_loss() {
 
 #[test]
 fn a_service_that_returns_before_its_sticky_partner_finds_their_data() {
-    for (last_label, expected) in [("true", "n3"), ("false", "n1")] {
+    for (last_label, expected) in [("true", "volume data is on node n3"), ("false", "n1")] {
         let mut world = searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &["n3"]);
         world.update("db", label(STICKY_LABEL, last_label));
         world.settle();
         world.remove("db");
-        assert_eq!(location(&mut world.settled().service_with("app", 1, mount("data")), "app.1"), expected);
+        let mut world = world.settled().service_with("app", 1, mount("data"));
+        assert_eq!(location(&mut world, "app.1"), "n3");
+        world.drain("n3");
+        assert!(location(&mut world, "app.1").starts_with(expected));
     }
 }
 

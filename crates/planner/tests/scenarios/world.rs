@@ -28,6 +28,8 @@ pub(crate) struct World {
     pub(crate) now: Timestamp,
     pub(crate) leader_since: Timestamp,
     pub(crate) ids: Ids,
+    /// The nodes on which a search finds each unknown volume.
+    pub(crate) filled: Vec<NodeId>,
     names: BTreeMap<NodeId, String>,
 }
 
@@ -56,6 +58,7 @@ impl World {
             now: Timestamp::from_nanos(1_700_000_000_000_000_000),
             leader_since: Timestamp::default(),
             ids: Ids::default(),
+            filled: Vec::new(),
             names: BTreeMap::new(),
         };
         for number in 1..=count {
@@ -119,6 +122,11 @@ impl World {
     /// Runs the planner and the agents until nothing changes, without advancing the clock.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
+            let names = swarm_planner::volumes_to_search(&self.state);
+            if !names.is_empty() {
+                let reports = self.filled.iter().map(|node| (*node, names.clone())).collect();
+                self.commit(Actor::Planner, swarm_planner::record_search(&self.state, &names, &reports));
+            }
             let planned = self.step();
             if planned.is_empty() && !self.run_agents() {
                 return;

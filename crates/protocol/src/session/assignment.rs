@@ -3,7 +3,7 @@
 use crate::{AssignedTask, Assignment, ChangedNetworks, Generation, NetworkView, SharedSpec};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-use swarm_types::{NetworkId, SpecId, TaskId};
+use swarm_types::{NetworkId, SpecId, TaskId, claims::ClaimedCopy};
 
 /// After any of these errors the agent opens a new session, which starts with a complete assignment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,6 +44,9 @@ pub struct AgentView {
     pub tasks: Arc<BTreeMap<TaskId, AssignedTask>>,
     #[serde(default)]
     pub networks: NetworkView,
+    /// Keeps its allocation until an assignment replaces it.
+    #[serde(default)]
+    pub claims: Arc<[ClaimedCopy]>,
 }
 
 impl AgentView {
@@ -89,6 +92,9 @@ impl AgentView {
                 self.specs.remove(spec);
             }
         }
+        if complete || assign.claims.is_some() {
+            self.claims = assign.claims.unwrap_or_default();
+        }
         self.generation = assign.generation;
         Ok(changes)
     }
@@ -127,6 +133,7 @@ mod tests {
             restriction: None,
             existing_volumes: [].into(),
             awaits_volumes: false,
+            exclusive_data: [].into(),
             start_priority: Default::default(),
         }
     }
@@ -140,6 +147,7 @@ mod tests {
             tasks,
             removed,
             specs_removed: vec![],
+            claims: None,
             networks: NetworkDelta::default(),
             payloads: PayloadDelta::default(),
         }

@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use swarm_types::{EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint};
+use swarm_types::{EpochClaim, NetworkId, NodeDescription, NodeId, SessionId, TunnelEndpoint, claims::CopyReport};
 
 /// A manager's report to the leader about its agents.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,6 +35,8 @@ pub enum LeaderMessage {
     },
     /// Task statuses. The leader ignores tasks of other nodes.
     Statuses { node_id: NodeId, reports: Vec<StatusReport> },
+    /// The leader responds before it commits them. A leader of 0.1.0 refuses it, and the agent repeats them.
+    Copies { node_id: NodeId, reports: Vec<CopyReport> },
     /// All open sessions of the sender, and the sessions that closed since its last digest.
     Digest { connected: Vec<(NodeId, SessionId)>, closed: Vec<ClosedSession> },
     /// Attaches a standalone container to a network.

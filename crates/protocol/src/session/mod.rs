@@ -5,17 +5,23 @@ pub mod dispatch;
 pub mod payloads;
 
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 pub use swarm_types::SharedSpec;
 use swarm_types::{
     Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId,
     RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+    claims::{ClaimedCopy, CopyReport},
 };
 
 /// Increases by at most one per release. Optional fields and messages that the receiver may skip need no new version.
 pub const PROTOCOL_VERSION: u32 = 2;
 /// An earlier agent ignores [`DataPathNode::encrypts_all`](crate::DataPathNode::encrypts_all), and would send plain text.
 pub const ENCRYPTION_PROTOCOL_MIN: u32 = 2;
+/// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
+pub const COPY_REPORTS_MAX: usize = 1000;
 
 /// Whether a manager accepts a session of this version. Adjacent versions are compatible, because the newer side adapts to the older one.
 #[must_use]
@@ -84,6 +90,8 @@ pub enum FromAgent {
     Description(Box<NodeDescription>),
     /// Messages for the operator: resources that a task or a network cannot get, or a wrong clock. A session starts with none.
     Problems(Vec<String>),
+    /// The copies whose condition differs from their claim. The agent repeats them, so a manager may drop the message.
+    Copies(Vec<CopyReport>),
     /// The response to [`FromManager::Diagnose`].
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
     /// The response to [`FromManager::FindImage`].
@@ -241,6 +249,9 @@ pub struct Assignment {
     pub networks: crate::NetworkDelta,
     #[serde(default)]
     pub payloads: PayloadDelta,
+    /// Replaces the node's list. `None` keeps it, or empties it in a complete assignment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Arc<[ClaimedCopy]>>,
 }
 
 impl Assignment {
@@ -248,7 +259,7 @@ impl Assignment {
     pub fn empty(from: Option<Generation>, generation: Generation) -> Self {
         let networks = crate::NetworkDelta::default();
         let payloads = PayloadDelta::default();
-        Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads }
+        Self { from, generation, specs: vec![], tasks: vec![], removed: vec![], specs_removed: vec![], networks, payloads, claims: None }
     }
 }
 
@@ -308,6 +319,9 @@ pub struct AssignedTask {
     /// Whether a move has yet to bring volumes of the task. The agent pulls the image, and creates no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,
+    /// The task does not start while a stopping task writes one of these volumes or paths.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub exclusive_data: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub start_priority: StartPriority,
 }

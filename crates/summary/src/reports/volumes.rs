@@ -10,7 +10,7 @@ use swarm_access::View;
 use swarm_health::node_name;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
 use swarm_state::{CopyState, Node, Task};
-use swarm_types::{MountType, NodeId, NodeState, SharedSpec, volumes::expand_source};
+use swarm_types::{MountType, NodeId, NodeState, SharedSpec, claims::is_bind_path, volumes::expand_source};
 
 #[derive(Debug, Clone, Default)]
 pub struct ClusterVolumes {
@@ -35,7 +35,7 @@ struct VolumeRow {
     node: Reference,
     used_by: Page<String>,
     /// `None` if the cluster has no record of the volume on this node.
-    #[schemars(extend("enum" = ["current", "moving", "kept copy", "unreachable", null]))]
+    #[schemars(extend("enum" = ["current", "moving", "kept copy", "unreachable", "lost", "outdated", "left behind", null]))]
     state: Option<&'static str>,
 }
 
@@ -90,11 +90,17 @@ impl ClusterVolumes {
     }
 }
 
+/// A bind has a row only if the operator may need to forget it.
 fn recorded_locations(view: &View) -> BTreeMap<(NodeId, &str), Location<'_>> {
     let mut locations = BTreeMap::new();
     for volume in view.state.volumes().iter().filter(|volume| view.principal.rights.covers(Some(&volume.stack))) {
         for (&node, copy) in &volume.copies {
-            let location = Location { name: &volume.name, stack: &volume.stack, driver: "local", node, hostname: &copy.hostname };
+            let is_up = view.state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
+            if is_bind_path(&volume.name) && copy.problem().is_none() && copy.state != CopyState::Kept && (is_up || copy.slots.is_empty()) {
+                continue;
+            }
+            let driver = if is_bind_path(&volume.name) { "bind" } else { "local" };
+            let location = Location { name: &volume.name, stack: &volume.stack, driver, node, hostname: &copy.hostname };
             locations.insert((node, location.name), location);
         }
     }
@@ -119,7 +125,7 @@ fn describe_volume(view: &View, &Location { name, stack, driver, node: id, hostn
             _ if is_kept => "kept copy",
             _ if node.is_none_or(|node| node.api.status.state == NodeState::Down) => "unreachable",
             Some(_) => "moving",
-            None => "current",
+            None => volume.copies[&id].problem().unwrap_or("current"),
         }),
     }
 }

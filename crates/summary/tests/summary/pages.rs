@@ -83,10 +83,19 @@ fn a_drain_does_what_its_preview_says() {
     world.deploy("db", "app", spec);
     world.deploy("log", "app", json!({"Mode": {"Global": {}}}));
     world.run(2);
-    let preview = world.get(|inputs, parameters| swarm_summary::drain::preview(inputs.view, parameters), "node=n1");
+    let preview = world.get(
+        |inputs, parameters| {
+            swarm_summary::drain::preview(inputs.view, parameters).map(|mut preview| {
+                preview.add_containers("n1", Ok(vec!["cache".into(), "vpn".into()]));
+                preview
+            })
+        },
+        "node=n1",
+    );
     assert_eq!(columns(&preview, "Outcome"), ["waits", "moves", "stops"]);
     let count = |text: &str| preview["Warnings"].to_string().matches(text).count();
-    assert_eq!(["volume data stays on n1", "the files in /srv/db", "anonymous volume at /cache", "docker.sock"].map(count), [2, 1, 2, 0]);
+    assert_eq!(["volume data stays on n1", "path /srv/db stays on n1", "anonymous", "docker.sock"].map(count), [2, 2, 0, 0]);
+    assert_eq!(["starts on another node", "cannot run on another node", "containers stay on n1: cache, vpn"].map(count), [2, 2, 1]);
     assert_eq!(preview["Rows"][1]["Detail"], "n2");
     world.edit_node("n1", |node| node.spec.availability = Availability::Drain);
     world.run(15);

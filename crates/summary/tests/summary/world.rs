@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use swarm_access::{Principal, View, resolve};
 use swarm_engine_api::Query;
-use swarm_planner::{Planner, is_desired, is_on_node, new_service, record_statuses, update_service};
+use swarm_planner::{Planner, is_desired, is_on_node, new_service, record_search, record_statuses, update_service, volumes_to_search};
 use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_summary::{Inputs, LatestUsage, Parameters, SummaryError, Tally, problems};
 use swarm_types::{routes::RouteList, *};
@@ -69,6 +69,8 @@ impl World {
             self.now = self.now.after(Duration::from_millis(500));
             let plan = Planner::new(&self.view.state).plan(&self.view.state, self.now, &mut *self.ids);
             self.commit(Actor::Planner, plan.changes);
+            let records = record_search(&self.view.state, &volumes_to_search(&self.view.state), &[].into());
+            self.commit(Actor::Planner, records);
             texts.push(self.problem_text(""));
             let reports = self.view.state.tasks().filter_map(|task| Some((task.node_id?, [(task.id, self.next_status(task)?)])));
             let changes = reports.flat_map(|(node, report)| record_statuses(&self.view.state, node, &report, self.now).changes).collect();

@@ -2,6 +2,7 @@
 //!
 //! A name without a row in `LABELS` is only a label. Other tools use such names, for example `swarm.cronjob.schedule`.
 
+pub mod claims;
 mod devices;
 pub mod host_access;
 pub mod placement;
@@ -181,6 +182,8 @@ const LABELS: &[Label] = &[
         expected: "true or false",
         parse: |_, value| value.parse::<bool>().ok().map(drop),
     },
+    targets_label(claims::SHARED_LABEL),
+    targets_label(claims::DISPOSABLE_LABEL),
     route_label(ROUTE_LABEL),
     Label { since: Release::V0_2, ..route_label("swarm.route.keep-path") },
     route_label("swarm.route.middlewares"),
@@ -197,6 +200,15 @@ const LABELS: &[Label] = &[
     host_label!(ShmSize),
     host_label!(Userns),
 ];
+
+const fn targets_label(name: &'static str) -> Label {
+    Label {
+        name,
+        since: Release::V0_2,
+        expected: "the targets of mounts, such as /cache,/tmp",
+        parse: |_, value| value.split(',').all(|target| target.trim().starts_with('/')).then_some(()),
+    }
+}
 
 /// The crate `swarm-routing` parses and checks the values of these labels.
 const fn route_label(name: &'static str) -> Label {

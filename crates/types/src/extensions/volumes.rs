@@ -1,14 +1,11 @@
-//! Classifies the mounts that keep data on one node, and defines the API's views of their records and moves.
+//! Names the local volumes of a task, and defines the API's views of their records and moves.
 
-use crate::{Driver, Labels, Mount, MountType, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
+use super::claims::{Storage, is_bind_path};
+use crate::{Labels, Mount, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
 /// Keeps each slot of a service on the node that has its local volumes. Overrides the default of the cluster.
 pub const STICKY_LABEL: &str = "swarm.volume.sticky";
-/// A volume of the local driver with one of these types keeps no data on its node.
-const REMOTE_TYPES: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "tmpfs"];
-/// A bind mount below these paths holds sockets, devices or settings that each host has.
-const SYSTEM_PATHS: [&str; 7] = ["/run", "/var/run", "/dev", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
 
 /// Returns the value of [`STICKY_LABEL`].
 #[must_use]
@@ -19,37 +16,13 @@ pub fn sticky_label(labels: &Labels) -> Option<bool> {
 /// Whether the mount is a named volume whose data is on one node.
 #[must_use]
 pub fn is_local_volume(mount: &Mount) -> bool {
-    let is_local = |Driver { name, options }: &Driver| {
-        matches!(name.as_str(), "" | "local") && options.get("type").is_none_or(|kind| !REMOTE_TYPES.contains(&kind.as_str()))
-    };
-    mount.kind == MountType::Volume
-        && !mount.source.is_empty()
-        && mount.volume_options.iter().flat_map(|options| &options.driver_config).all(is_local)
+    Storage::of(mount) == Some(Storage::Volume)
 }
 
 /// Returns the names of the local volumes. A name may be a template.
 pub fn local_volume_sources(template: &TaskSpec) -> impl Iterator<Item = &str> {
-    mounts(template).filter(|mount| is_local_volume(mount)).map(|mount| mount.source.as_str())
-}
-
-/// Whether a task would leave data behind on another node: it has a local volume or a writable bind.
-#[must_use]
-pub fn has_local_data(template: &TaskSpec) -> bool {
-    mounts(template).any(|mount| is_local_volume(mount) || mount.kind == MountType::Bind && !mount.read_only)
-}
-
-/// Returns the sources of the writable binds that may hold data.
-pub fn data_bind_sources(template: &TaskSpec) -> impl Iterator<Item = &str> {
-    let binds = mounts(template).filter(|mount| mount.kind == MountType::Bind && !mount.read_only).map(|mount| mount.source.as_str());
-    binds.filter(|source| !SYSTEM_PATHS.iter().any(|path| std::path::Path::new(source).starts_with(path)))
-}
-
-pub fn anonymous_volume_targets(template: &TaskSpec) -> impl Iterator<Item = &str> {
-    mounts(template).filter(|mount| mount.kind == MountType::Volume && mount.source.is_empty()).map(|mount| mount.target.as_str())
-}
-
-fn mounts(template: &TaskSpec) -> impl Iterator<Item = &Mount> {
-    template.container_spec.iter().flat_map(|container| &container.mounts)
+    let mounts = template.container_spec.iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| is_local_volume(mount)).map(|mount| mount.source.as_str())
 }
 
 /// Expands plain fields such as `{{.Task.Slot}}`. Returns `None` for any other template, whose cost its author controls, and for a name
@@ -107,10 +80,46 @@ pub struct VolumeMoveStatus {
     pub started_at: Timestamp,
 }
 
-/// The data of one slot in one local volume.
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct StartedVolumeMove {
+    #[serde(flatten)]
+    pub status: VolumeMoveStatus,
+    /// The slots that have the volumes on the source or on the target.
+    #[serde(default)]
+    pub uses: Vec<VolumeUse>,
+    /// Names the binds that stay behind, and the volumes that get the present files of the target.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// Something that a drain leaves on its node or deletes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct DrainWarning {
+    pub kind: DrainWarningKind,
+    /// The name of a volume, or the path of a bind. Empty for the other kinds.
+    pub name: String,
+    /// The rows of the preview that it concerns.
+    pub tasks: Vec<String>,
+    /// Every client shows this sentence.
+    pub text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DrainWarningKind {
+    Volume,
+    Bind,
+    AnonymousVolume,
+    Containers,
+}
+
+/// The data of one slot in one local volume or writable bind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeUse {
+    /// A name, or the path of a bind.
     pub volume: String,
     pub service: String,
     /// Zero for a job.
@@ -122,11 +131,18 @@ pub struct VolumeUse {
 }
 
 impl VolumeUse {
-    /// Says what a drain of its node does to the slot.
+    /// Says what a drain of its node does to the slot. `moves` is `None` if the slot has no task on the node.
     #[must_use]
-    pub fn describe_drain(&self) -> String {
-        let effect = if self.sticky { "stops, and cannot run on another node" } else { "starts on another node without that data" };
-        format!("volume {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name())
+    pub fn describe_drain(&self, tasks: Vec<String>, moves: Option<bool>) -> DrainWarning {
+        let effect = match moves {
+            Some(true) => "starts on another node without that data",
+            Some(false) => "stops, and cannot run on another node",
+            None if self.sticky => "cannot run on another node",
+            None => "may start on another node without that data",
+        };
+        let (kind, noun) = if is_bind_path(&self.volume) { (DrainWarningKind::Bind, "path") } else { (DrainWarningKind::Volume, "volume") };
+        let text = format!("{noun} {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name());
+        DrainWarning { kind, name: self.volume.clone(), tasks, text }
     }
 
     /// Returns a name such as `db.1`.

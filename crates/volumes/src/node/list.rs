@@ -23,7 +23,7 @@ pub(super) fn list_volumes(engine: &dyn Engine, filters: &str, with_sizes: bool)
     let mut sizes = vec![None; volumes.len()];
     for limit in ROUNDS {
         for (volume, size) in volumes.iter().zip(&mut sizes).filter(|(volume, size)| with_sizes && volume.is_plain() && size.is_none()) {
-            *size = measure(&volume.mountpoint, deadline.min(Instant::now() + limit)).ok();
+            *size = measure_volume(&volume.mountpoint, deadline.min(Instant::now() + limit)).ok();
         }
     }
     let listed = volumes.into_iter().zip(sizes).map(|(volume, bytes)| ListedVolume {
@@ -38,7 +38,8 @@ pub(super) fn list_volumes(engine: &dyn Engine, filters: &str, with_sizes: bool)
     Ok(listed.collect())
 }
 
-fn measure(root: &Path, deadline: Instant) -> Result<u64> {
+/// Returns the bytes in all files. Fails at the deadline.
+pub fn measure_volume(root: &Path, deadline: Instant) -> Result<u64> {
     let mut bytes = 0_u64;
     walk(root, &mut |_, inode| {
         if inode.metadata.is_file() {

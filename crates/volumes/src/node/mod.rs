@@ -1,14 +1,19 @@
 //! Serves the request of one stream.
 
 mod engine;
+mod exchange;
+mod identity;
 mod list;
 mod moves;
 mod receipt;
 mod staging;
 
 pub use engine::{Container, Engine, EngineVolume};
+pub use exchange::{last_exchange_attempt, replaced_volume_name};
+pub use identity::{CopyMarker, VolumeDirectory};
+pub use list::measure_volume;
 pub use receipt::last_sent_attempt;
-pub use staging::unfinished_import;
+pub use staging::{LABEL_DESTINATION, import_staging_name, unfinished_import};
 
 use crate::{
     archive::{ArchiveStream, read_archive, write_archive},

@@ -2,6 +2,7 @@
 
 use super::{
     engine::{Engine, EngineVolume, check_users, find_plain, remove_unused, require_volume},
+    exchange,
     receipt::Receipt,
     staging::{Staging, sync_volume},
 };
@@ -27,7 +28,7 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
     channel.send_copy(CopyMessage::Begin(volume.labels()))?;
     let fingerprint = send_files(channel, &volume.mountpoint, pass, now)?;
     if pass.is_final {
-        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint };
+        let receipt = Receipt { attempt: pass.attempt, received_from: None, fingerprint, sets_aside: false };
         require_unchanged(&receipt)?;
         check_users(engine, &pass.volume, false)?;
         match receipt.write(&volume) {
@@ -42,9 +43,10 @@ pub(super) fn send(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass, 
 pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pass) -> Result {
     let CopyMessage::Begin(labels) = channel.receive_copy()? else { return Err(VolumeError::unexpected_message()) };
     let kept_copy = match check_destination(engine, pass, &labels)? {
+        Destination::Installed(volume) if pass.sets_aside => return exchange::remove_needless(engine, &volume, pass.attempt),
         Destination::Installed(volume) => return sync_volume(&volume),
         Destination::Outdated(volume) => Some(Inode::root(&volume.mountpoint)?),
-        Destination::Vacant => None,
+        Destination::Vacant | Destination::Used(_) => None,
     };
     let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
     let tree = pass.is_final.then(|| TreeBuilder::create(&staging.tree)).transpose()?;
@@ -55,9 +57,11 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
         return Ok(());
     }
     let received_from = Some(pass.source_node.clone());
-    let receipt = Receipt { attempt: pass.attempt, received_from, fingerprint: Fingerprint::of(&staging.tree)? };
-    if let Destination::Outdated(volume) = check_destination(engine, pass, &labels)? {
-        staging.take_files_of(&volume)?;
+    let receipt = Receipt { attempt: pass.attempt, received_from, fingerprint: Fingerprint::of(&staging.tree)?, sets_aside: false };
+    match check_destination(engine, pass, &labels)? {
+        Destination::Outdated(volume) => staging.take_files_of(&volume)?,
+        Destination::Used(volume) => return exchange::install(engine, &staging, &volume, &Receipt { sets_aside: true, ..receipt }),
+        Destination::Vacant | Destination::Installed(_) => {}
     }
     staging.install(engine, &pass.volume, &labels, |volume| Ok(receipt.write(volume)?))
 }
@@ -66,9 +70,12 @@ pub(super) fn abort(engine: &dyn Engine, name: &str, attempt: u64) -> Result {
     engine.remove_volume(&Staging::name(name, attempt))?;
     if let Some(volume) = engine.inspect_volume(name)?.filter(EngineVolume::is_plain)
         && let Some(receipt) = Receipt::read(&volume)?.filter(|receipt| receipt.attempt == attempt && receipt.received_from.is_some())
-        && (volume.is_empty()? || receipt.matches(&volume)?)
     {
-        remove_unused(engine, name)?;
+        if receipt.sets_aside {
+            exchange::undo(engine, &volume, &receipt)?;
+        } else if volume.is_empty()? || receipt.matches(&volume)? {
+            remove_unused(engine, name)?;
+        }
     }
     Ok(())
 }
@@ -78,6 +85,8 @@ enum Destination {
     Vacant,
     /// An unchanged copy from an earlier move.
     Outdated(EngineVolume),
+    /// Tasks have started on it without their data. It keeps its labels.
+    Used(EngineVolume),
     /// The result of this attempt.
     Installed(EngineVolume),
 }
@@ -85,7 +94,14 @@ enum Destination {
 fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Result<Destination> {
     let name = &pass.volume;
     let Some(volume) = find_plain(engine, name)? else { return Ok(Destination::Vacant) };
-    check_users(engine, name, false)?;
+    check_users(engine, name, pass.sets_aside && !pass.is_final)?;
+    if pass.sets_aside {
+        return match Receipt::read(&volume)? {
+            Some(receipt) if receipt.attempt > pass.attempt => Err(refused(format!("a later move has copied volume {name}"))),
+            Some(receipt) if receipt.attempt == pass.attempt && receipt.matches(&volume)? => Ok(Destination::Installed(volume)),
+            _ => Ok(Destination::Used(volume)),
+        };
+    }
     let occupied = |reason| Err(refused(format!("{reason}; export it if you need it, and remove it with \"swarm volume rm --node\"")));
     // The engine cannot change labels, and they decide which stack may mount the volume.
     if volume.labels() != *labels {

@@ -14,6 +14,9 @@ pub(super) struct Receipt {
     /// `None` on the source.
     pub(super) received_from: Option<String>,
     pub(super) fingerprint: Fingerprint,
+    /// Whether the target has used `exchange.rs`.
+    #[serde(default)]
+    pub(super) sets_aside: bool,
 }
 
 /// Returns the attempt of the volume's last move, if this node was its source. That move may have failed after its final pass.
@@ -32,6 +35,11 @@ impl Receipt {
     pub(super) fn write(&self, volume: &EngineVolume) -> std::io::Result<()> {
         let bytes = rmp_serde::to_vec_named(self).expect("a receipt is plain data");
         replace_file(&volume.mountpoint.with_file_name(FILE_NAME), &bytes, FileMode::Private, Durability::Synced)
+    }
+
+    pub(super) fn remove(volume: &EngineVolume) -> Result {
+        fs::remove_file(volume.mountpoint.with_file_name(FILE_NAME))?;
+        Ok(volume.mountpoint.parent().map_or(Ok(()), swarm_files::sync_dir)?)
     }
 
     /// Whether the volume is unchanged since the move.

@@ -1,6 +1,9 @@
 //! Holds incomplete data in a volume of another name. Only a volume is sure to be on the file system of the volumes.
 
-use super::engine::{Engine, EngineVolume};
+use super::{
+    engine::{Engine, EngineVolume},
+    identity::CopyMarker,
+};
 use crate::{
     error::{Result, refused},
     messages::Labels,
@@ -15,14 +18,19 @@ use std::{
 use swarm_files::{ignore_not_found, sync_dir};
 
 /// Names the volume that the data is for.
-const LABEL_DESTINATION: &str = "com.docker.swarm.incoming-volume";
+pub const LABEL_DESTINATION: &str = "com.docker.swarm.incoming-volume";
 /// No move has this number.
 pub(super) const IMPORT_ATTEMPT: u64 = 0;
 const TREE_NAME: &str = "tree";
 
+#[must_use]
+pub fn import_staging_name(volume: &str) -> String {
+    Staging::name(volume, IMPORT_ATTEMPT)
+}
+
 /// Returns the name of the staging volume, if an import has yet to install its files at `mountpoint`. The volume is empty until then.
 pub fn unfinished_import(volume: &str, mountpoint: &Path) -> Result<Option<String>> {
-    let name = Staging::name(volume, IMPORT_ATTEMPT);
+    let name = import_staging_name(volume);
     let Some((directory, data)) = mountpoint.parent().zip(mountpoint.file_name()) else { return Ok(None) };
     Ok(directory.with_file_name(&name).join(data).join(TREE_NAME).try_exists()?.then_some(name))
 }
@@ -89,6 +97,8 @@ impl Staging {
             engine.remove_volume(name)?;
             return Err(refused(format!("a client removed volume {} during the copy", self.name)));
         }
+        // Only a filled volume may end a loss. After a failure the agent marks it for its new record.
+        drop(CopyMarker::default().write(&volume.mountpoint));
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 fn final_pass(attempt: u64) -> Pass {
-    Pass { volume: NAME.into(), attempt, source_node: "source".into(), is_final: true, replaces_kept_copy: false }
+    Pass { volume: NAME.into(), attempt, source_node: "source".into(), is_final: true, replaces_kept_copy: false, sets_aside: false }
 }
 
 fn warm_pass() -> Pass {
@@ -203,6 +203,54 @@ fn an_abort_removes_only_the_unchanged_copy_of_its_attempt() {
     copy(&source, &target, final_pass(3)).unwrap();
     target.shell("touch b");
     assert_eq!(abort(&target, 3), Ok(1));
+}
+
+fn pass_to_used_volume(is_final: bool) -> Pass {
+    Pass { is_final, sets_aside: true, ..final_pass(1) }
+}
+
+#[test]
+fn a_move_sets_the_files_of_a_used_volume_aside() {
+    let source = Node::with_files("touch rows");
+    let target = Node::with_files("touch fresh");
+    target.set_user(true, true);
+    copy(&source, &target, pass_to_used_volume(false)).unwrap();
+    assert_refused(copy(&source, &target, pass_to_used_volume(true)), "container db uses");
+    target.set_user(true, false);
+    for _ in 0..2 {
+        copy(&source, &target, pass_to_used_volume(true)).unwrap();
+        assert_eq!(target.shell("ls; ls ../../data.replaced.1/_data"), b"rows\nfresh\n");
+    }
+    assert_eq!(crate::last_exchange_attempt(&target.data()), Ok(Some(1)));
+    target.shell("touch later");
+    target.call(Request::Abort { volume: NAME.into(), attempt: 1 }, |_| ()).unwrap();
+    assert_eq!(target.shell("ls; ls ../../data.replaced.1/_data"), b"later\nrows\nfresh\n");
+}
+
+#[test]
+fn an_abort_returns_the_files_of_a_used_volume_after_any_step() {
+    let before_exchange = "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mv new data.replaced.1/_data";
+    let before_install = "cd ../..; mv data/_data new; mv data.replaced.1/_data data; mkdir data.replaced.1/_data";
+    for (files, crash) in [("", ""), ("touch fresh", ""), ("touch fresh", before_exchange), ("touch fresh", before_install)] {
+        for is_repeated in [false, true] {
+            let source = Node::with_files("touch rows");
+            let target = Node::with_files(files);
+            let before = target.shell("ls");
+            copy(&source, &target, pass_to_used_volume(true)).unwrap();
+            assert_eq!(target.names().len(), if files.is_empty() { 1 } else { 2 });
+            target.shell(crash);
+            if is_repeated {
+                copy(&source, &target, pass_to_used_volume(true)).unwrap();
+                assert_eq!(target.shell("ls"), b"rows\n");
+            }
+            for _ in 0..2 {
+                target.call(Request::Abort { volume: NAME.into(), attempt: 1 }, |_| ()).unwrap();
+                assert_eq!(target.names(), [NAME]);
+                assert_eq!(target.shell("ls"), before);
+            }
+            assert_eq!(crate::last_exchange_attempt(&target.data()), Ok(None));
+        }
+    }
 }
 
 #[test]

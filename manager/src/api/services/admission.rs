@@ -1,6 +1,10 @@
 //! Admits service creations, updates and rollbacks.
 
-use super::{autoscale, host_access, random_names, service_spec, templates};
+use super::{
+    autoscale,
+    data_warnings::{add_data_warnings, describe_second_writer},
+    host_access, random_names, service_spec, templates,
+};
 use crate::api::{
     ApiError, Context,
     admission::{StatefulSteps, StatelessSteps, plan_write},
@@ -16,8 +20,8 @@ use std::sync::Arc;
 use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
 use swarm_deploy::repository_of;
 use swarm_planner::{
-    CanaryError, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with, rollback_service, set_registry_auth,
-    update_service_with,
+    CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with,
+    rollback_service, set_registry_auth, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
@@ -96,6 +100,7 @@ impl StatefulSteps for CreateService {
         let versions = choose_versions(state, None, &spec, self.step.as_ref());
         let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
+        let warning = if self.step.is_none() { add_data_warnings(warning, state, id, &changes) } else { warning };
         Ok(WritePlan::new(changes, (id, warning)))
     }
 }
@@ -220,6 +225,7 @@ impl StatefulSteps for UpdateService {
                 finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
             }
         }
+        let warning = if self.step.is_none() { add_data_warnings(warning, state, service.id, &changes) } else { warning };
         Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
     }
 }
@@ -309,13 +315,16 @@ fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec
 fn check_exposure(view: &View, spec: &ServiceSpec, existing: Option<&Service>, step: Option<&StackStep>) -> ApiResult<()> {
     api_port::check_service(&view.state, spec)?;
     check_sidecar_pairs(&view.state, spec)?;
+    check_canary_sidecars(&view.state, spec)?;
     check_sidecar_group(view, spec, existing.map(|service| &*service.current.spec))?;
     if step.is_some() { Ok(()) } else { routes::admission::check_service(view, spec, existing) }
 }
 
-/// Returns the warnings about a new restriction and new host access, one in each line.
+/// Returns the warnings about a new restriction, new host access and a second writer, one in each line.
 fn describe_consequences(view: &View, spec: &ServiceSpec, stored: Option<&ServiceSpec>) -> Option<String> {
-    let lines = Vec::from_iter(restriction_warning(view, &spec.labels).into_iter().chain(host_access::describe_new_access(stored, spec)));
+    let lines =
+        [restriction_warning(view, &spec.labels), host_access::describe_new_access(stored, spec), describe_second_writer(view, spec)];
+    let lines = Vec::from_iter(lines.into_iter().flatten());
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     history::parse_number,
-    plan::{check_base, describe_base, dry_run, require_stack},
+    plan::{check_base, describe_base, dry_run, placement_warnings, require_stack},
     staging::Staging,
 };
 use crate::api::{
@@ -106,7 +106,11 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
         is_kept
     });
     revision.source = restored.source;
-    let warnings = std::mem::take(&mut staging.warnings);
+    let mut warnings = std::mem::take(&mut staging.warnings);
+    let id_of = |name| staging.state().service_named(name).map(|service| service.id);
+    let written = Vec::from_iter(changed.iter().filter_map(|service| id_of(&service.spec.name)));
+    let removals = changes.iter().filter(|change| change.kind == ObjectKind::Service && change.action == ObjectAction::Remove);
+    warnings.extend(placement_warnings(state, staging.state(), &written, &removals.filter_map(|change| id_of(&change.name)).collect()));
     stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
     let services = restored.services.iter().map(|service| service.spec.name.clone()).collect();
     let options = DeploymentOptions { services, restores: Some(number), ..authored_by(view, request) };

@@ -9,7 +9,7 @@ use crate::api::{
     payloads::payload_kind::PayloadKind,
     request::ApiRequest,
     routes::admission::stack_route_warnings,
-    services::{adopted_mounts::reverted_mount_warnings, service_spec},
+    services::{adopted_mounts::reverted_mount_warnings, data_warnings::describe_forecast, service_spec},
     stack_policy,
     status::{ApiResult, json},
     summaries::run_in_turn,
@@ -20,11 +20,11 @@ use std::{
     sync::Arc,
 };
 use swarm_access::{Admission, Denial, View, check_stack};
-use swarm_deploy::{count_tasks, deploy_order, describe_removal, describe_service};
-use swarm_planner::{make_payload_current, preview_placement};
-use swarm_state::{Object, State};
+use swarm_deploy::{deploy_order, describe_removal, describe_service, takes_over};
+use swarm_planner::{contested_sticky_data, make_payload_current, preview_placement};
+use swarm_state::{Batch, Change, Object, Service, State};
 use swarm_types::{
-    ConfigId, Labels, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId, ServiceId,
+    Actor, ConfigId, Labels, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId, ServiceId, ServiceSpec,
     access::{StackCheck, format_violations},
     deploy::{DeployRequest, FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan, StackSpec, diff_fields},
     validate::NAME_CHARS_MAX,
@@ -142,6 +142,9 @@ impl DryRun<'_> {
         let staged: Vec<_> = results.into_iter().filter_map(|result| self.record(result)).collect();
         self.plan.warnings.append(&mut staging.warnings);
         self.outcome = staging.state().clone();
+        for holder in staging.services_beside(&steps).difference(&pruned).filter_map(|id| view.state.service(*id)) {
+            self.record(steps.iter().try_for_each(|step| check_second_writer(&view.state, step.spec, holder)));
+        }
         self.describe_services(view, staging.view(), &staged, &pruned);
 
         // The quota counts the data that is current.
@@ -179,16 +182,43 @@ impl DryRun<'_> {
         for service in services.iter().filter(|service| written.contains(&service.id)) {
             own_warnings.extend(reverted_mount_warnings(service).into_iter().map(|warning| (service.id, warning)));
         }
-        for failure in preview_placement(state, &written) {
-            own_warnings.push((failure.service, format!("{} would not fit: {}", count_tasks(failure.tasks as u64), failure.reason)));
-        }
         let first = written.first().and_then(|id| state.service(*id));
         warnings.extend(first.and_then(|service| stack_policy::restriction_warning(before, &service.current.spec.labels)));
         warnings.extend(written.iter().flat_map(|id| address_shortage_warnings(state, *id)));
         warnings.extend(
             own_warnings.iter().filter_map(|(id, text)| Some(format!("service {}: {text}", state.service(*id)?.current.spec.name))),
         );
+        warnings.extend(placement_warnings(&before.state, state, &written, pruned));
     }
+}
+
+/// Names the pruned services that stop first, the tasks that would not fit, and the data that stays behind.
+pub(super) fn placement_warnings(before: &State, after: &State, written: &[ServiceId], pruned: &BTreeSet<ServiceId>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut changes = Vec::new();
+    for holder in pruned.iter().filter_map(|id| after.service(*id)) {
+        let old = &holder.current.spec;
+        if let Some(new) = written.iter().filter_map(|id| after.service(*id)).find(|new| takes_over(before, &new.current.spec, old)) {
+            warnings.push(format!("service {} stops before {} starts, which takes its data or its port", old.name, new.current.spec.name));
+            changes.push(Change::delete(&Object::Service(Arc::clone(holder))));
+        }
+    }
+    let mut at_start = after.clone();
+    at_start.apply(after.applied() + 1, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes }]);
+    let lines = describe_forecast(preview_placement(&at_start, written));
+    warnings.extend(lines.filter_map(|(id, text)| Some(format!("service {}: {text}", after.service(id)?.current.spec.name))));
+    warnings
+}
+
+/// Refuses the rename of a database without a prune. `holder` is not in the file.
+fn check_second_writer(state: &State, spec: &ServiceSpec, holder: &Service) -> ApiResult<()> {
+    contested_sticky_data(state, spec, holder).map_or(Ok(()), |data| {
+        Err(ApiError::invalid_stack(format!(
+            "service {}: it would write {data} beside service {}, which the file lacks; \
+             deploy with --prune to replace that service, or list both in the file",
+            spec.name, holder.current.spec.name
+        )))
+    })
 }
 
 fn creation(kind: ObjectKind, name: &str) -> ObjectChange {

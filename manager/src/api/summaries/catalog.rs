@@ -65,7 +65,7 @@ declare_summaries! {
     nodes: Page<nodes::NodeRow> = nodes::list(inputs, parameters)?;
     /// Takes `node`.
     node: nodes::NodeDetail = nodes::detail(inputs, parameters)?;
-    /// What a drain of `node` would do now. Needs the right `cluster`.
+    /// What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers.
     drain: drain::DrainPreview = drain::preview(view, parameters)?;
     /// Sort keys: name, created. Filter: `stack`.
     networks: Page<lists::ObjectRow> = lists::objects(view, parameters, Kind::Network)?;

@@ -20,20 +20,38 @@ pub(super) use work_queue::RateBudget;
 use super::{
     Context,
     commit::require_cluster,
+    port::containers::standalone::list_standalone_containers,
     request::ApiRequest,
+    resolve,
     status::{ApiResult, json},
 };
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::{Principal, View};
+use swarm_summary::{Parameters, drain};
 
 pub(super) async fn get(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
+    if request.target == "drain" && request.query.lenient_flag("containers") {
+        return preview_drain_with_containers(context, request, view).await;
+    }
     let snapshot = take_snapshot(context, &view.principal, view.state.last_change()).await?;
     let name = request.target.clone();
     let query = request.query.clone();
     let work = move |context: &Context, principal: &Principal| catalog::compute(context, principal, &snapshot, &name, query);
     json(StatusCode::OK, &run_in_turn(context, &view.principal, work).await??)
+}
+
+/// The preview checks the rights before the node gets a request.
+async fn preview_drain_with_containers(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let parameters = Parameters::parse(request.query.clone())?;
+    let state = view.state.clone();
+    let work = move |_: &Context, principal: &Principal| drain::preview(&View { state, principal: principal.clone() }, &parameters);
+    let mut preview = run_in_turn(context, &view.principal, work).await??;
+    let node = resolve::node(view, request.query.get("node"))?.id();
+    let containers = list_standalone_containers(context, view, node).await;
+    preview.add_containers(&view.state.hostname(node), containers);
+    json(StatusCode::OK, &preview)
 }
 
 /// Returns a recent snapshot that includes the change with this log index.

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
 use swarm_protocol::{Caller, Subject, headers};
-use swarm_types::{NodeId, access::AuditRecord};
+use swarm_types::{NodeId, access::AuditRecord, claims::CopyCondition};
 use swarm_volumes::{CHUNK_BYTES, Labels, Message, Request, VolumeError, check_name};
 use tokio::time::timeout;
 
@@ -57,6 +57,11 @@ pub(in crate::api) fn local_routes() -> Router<Arc<Context>> {
 /// A failure breaks the response before the end of the archive.
 pub(in crate::api) async fn export(request: ArchiveRequest) -> ApiResult {
     let node = request.locate().await?.ok_or_else(|| ApiError::NoSuchVolume(request.volume.clone()))?;
+    let copy = request.view.state.volumes().named(&request.volume).and_then(|record| record.current_copies().find(|(id, _)| *id == node));
+    let lost = copy.filter(|(_, copy)| copy.condition == CopyCondition::Lost);
+    if let Some((cause, advice)) = lost.and_then(|(_, copy)| copy.condition.explain(&request.volume, &copy.hostname)) {
+        return Err(VolumeError::Refused(format!("{cause}, and a new volume with that name lacks its data: {advice}")).into());
+    }
     let (stream, is_in_use) = request.begin("volume.export", node, Request::Export { volume: request.volume.clone() }).await?;
     let parts = stream::try_unfold(stream, async |mut stream| {
         match stream.reader.receive().await.inspect_err(|error| tracing::warn!(%error, "the export of a volume failed"))? {

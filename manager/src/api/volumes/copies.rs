@@ -55,10 +55,11 @@ pub(in crate::api) async fn remove(context: &Context, request: &ApiRequest) -> A
     commit(context, request, plan).await
 }
 
-/// A slot that waits for the node would start on an empty volume at once.
+/// A slot that waits for the node would start on an empty volume at once, and so would the next run of a schedule.
 fn require_not_awaited(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
     let uses = volume_uses(state, state.services().map(|service| &**service), Some(node.id()));
-    let Some(used) = uses.iter().find(|used| used.sticky && used.volume == name) else { return Ok(()) };
+    let is_scheduled = |service: &str| state.service_named(service).is_some_and(|service| service.schedule.is_some());
+    let Some(used) = uses.iter().find(|used| used.volume == name && (used.sticky || is_scheduled(&used.service))) else { return Ok(()) };
     Err(VolumeError::Refused(format!(
         "volume {name} on node {node} has the current data of {}: to give it up, run `swarm volume forget --node {node} {name}` first",
         used.slot_name(),

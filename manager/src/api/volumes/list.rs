@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_planner::volume_users;
 use swarm_state::{CopyState, State};
-use swarm_types::NodeId;
+use swarm_types::{NodeId, claims::is_bind_path};
 use swarm_volumes::{Labels, ListedVolume, VolumeError};
 use tokio::time::{Instant, timeout_at};
 
@@ -40,7 +40,8 @@ struct VolumeCopy {
     /// The bytes of all files.
     size: Option<u64>,
     services: BTreeSet<String>,
-    /// Empty, `moving`, `incomplete`, `missing`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
+    /// Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable` or `kept copy`. A kept copy may also be
+    /// missing or unreachable.
     state: &'static str,
 }
 
@@ -89,18 +90,21 @@ pub(super) async fn ask_nodes(context: &Context, state: &State, filters: &str, w
     Ok(stream::iter(registered).map(ask).buffer_unordered(CONCURRENT_NODES_MAX).collect().await)
 }
 
-/// Returns the recorded copies that their nodes have not listed.
+/// Returns the recorded copies that their nodes have not listed. A bind has a row only while it has a problem.
 fn describe_unlisted(state: &State, lists: &NodeLists) -> Vec<VolumeCopy> {
-    let copies = state.volumes().iter().flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy.state)));
+    let copies = state.volumes().iter().flat_map(|record| record.copies.iter().map(|(node, copy)| (&record.name, *node, copy)));
     let rows = copies.filter_map(|(name, node, copy)| {
-        let text = match (lists.get(&node), copy) {
-            (Some(Ok(list)), _) if copy == CopyState::Planned || list.iter().any(|volume| volume.name == *name) => return None,
+        let text = match (lists.get(&node), copy.state) {
+            _ if is_bind_path(name) => copy.problem()?,
+            (Some(Ok(list)), _) if copy.state == CopyState::Planned || list.iter().any(|volume| volume.name == *name) => return None,
             (Some(Ok(_)), CopyState::Kept) => "kept copy, missing",
+            _ if copy.problem() == Some("lost") => "lost",
             (Some(Ok(_)), _) => "missing",
             (_, CopyState::Kept) => "kept copy, unreachable",
             _ => "unreachable",
         };
-        let volume = ListedVolume { name: name.clone(), driver: "local".into(), scope: "local".into(), ..ListedVolume::default() };
+        let driver = if is_bind_path(name) { "bind" } else { "local" };
+        let volume = ListedVolume { name: name.clone(), driver: driver.into(), scope: "local".into(), ..ListedVolume::default() };
         Some(VolumeCopy { state: text, ..describe(state, node, volume) })
     });
     rows.collect()
@@ -121,7 +125,7 @@ fn describe(state: &State, node_id: NodeId, volume: ListedVolume) -> VolumeCopy 
         _ if is_staging => "incomplete",
         Some(CopyState::Kept) => "kept copy",
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
-        _ => "",
+        _ => copy.and_then(|copy| copy.problem()).unwrap_or_default(),
     };
     VolumeCopy { name, driver, scope, mountpoint, labels, node_id, node, size, services, state: text }
 }

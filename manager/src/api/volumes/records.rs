@@ -10,7 +10,12 @@ use crate::api::{
 use http::StatusCode;
 use swarm_access::View;
 use swarm_planner::{VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
-use swarm_state::Node;
+use swarm_state::{Node, State, VolumeMove};
+use swarm_types::{
+    claims::is_bind_path,
+    volumes::{StartedVolumeMove, VolumeUse},
+};
+use swarm_volumes::replaced_volume_name;
 
 pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = &view.state;
@@ -35,11 +40,29 @@ pub(in crate::api) async fn start(context: &Context, request: &ApiRequest) -> Ap
         let target = optional_node(view, request.query.get("to"))?;
         let from = request.query.get("from");
         let (started, changes) = start_move(&view.state, &request.target, from, target, crate::now(), &mut rand::random::<[u8; 16]>)?;
-        let status = move_status(&view.state, &started, 0);
+        let response = describe_start(&view.state, &started);
+        let status = &response.status;
         let detail = format!("{} from {} to {}", status.volumes.join(", "), status.source, status.target);
-        Ok(WritePlan { detail, ..WritePlan::new(changes, status) })
+        Ok(WritePlan { detail, ..WritePlan::new(changes, response) })
     };
     json(StatusCode::OK, &commit(context, request, plan_write).await?)
+}
+
+fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
+    let status = move_status(state, started, 0);
+    let is_moved = |used: &VolumeUse| started.volumes.contains(&used.volume) && (used.node == status.source || used.node == status.target);
+    let all = volume_uses(state, state.services().map(|service| &**service), None);
+    let (uses, others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_moved);
+    let binds = others.iter().filter(|used| is_bind_path(&used.volume) && used.node == status.source);
+    let binds = binds.filter(|bind| uses.iter().any(|used| used.service == bind.service && used.slot == bind.slot));
+    let mut warnings = Vec::from_iter(binds.map(|bind| bind.describe_drain(Vec::new(), Some(true)).text));
+    for volume in started.volumes.iter().filter_map(|name| state.volumes().named(name)) {
+        if volume.current_copies().any(|(node, _)| node == started.target) {
+            let replaced = replaced_volume_name(&volume.name, started.attempt);
+            warnings.push(format!("if volume {} has files on {}, the move keeps them in volume {replaced}", volume.name, status.target));
+        }
+    }
+    StartedVolumeMove { status, uses, warnings }
 }
 
 pub(in crate::api) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {

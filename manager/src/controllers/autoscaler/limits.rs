@@ -38,7 +38,7 @@ pub(super) fn plan_scaling(state: State, service: &Service, decision: &ScalingDe
     if count > decision.from {
         let mut after = view.state.clone();
         after.apply(after.applied() + 1, Vec::from_iter(plan_count(count)));
-        if let Some(failure) = preview_placement(&after, &[service.id]).pop() {
+        if let Some(failure) = preview_placement(&after, &[service.id]).failures.pop() {
             count = count.saturating_sub(failure.tasks as u64).max(decision.from);
             limit = Some((Obstacle::Capacity, format!("the load needs {} replicas: {}", decision.to, failure.reason)));
         }

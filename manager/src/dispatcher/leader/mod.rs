@@ -1,6 +1,7 @@
 //! Runs the leader's side of the dispatcher: tracks node liveness, and commits the agents' reports to the replicated state.
 
 pub(super) mod attachments;
+mod copies;
 mod host_probe;
 mod liveness;
 mod node_claims;
@@ -189,6 +190,7 @@ struct LeaderTerm {
     liveness: Liveness,
     dead_hosts: mpsc::Receiver<NodeId>,
     writes: NodeWrites,
+    copy_reports_tx: copies::CopyReportSender,
     statuses: mpsc::Sender<StatusRequest>,
 }
 
@@ -216,6 +218,7 @@ impl LeaderTerm {
             liveness,
             dead_hosts,
             writes,
+            copy_reports_tx: copies::commit_copy_reports(store.clone()),
             statuses,
         }
     }
@@ -327,6 +330,10 @@ impl LeaderTerm {
                 {
                     drop(request.response_tx.send(LeaderResponse::Failed("too many task statuses are queued".into())));
                 }
+            }
+            LeaderMessage::Copies { node_id, reports } => {
+                drop(self.copy_reports_tx.try_send((node_id, reports)));
+                drop(response_tx.send(LeaderResponse::Done));
             }
             LeaderMessage::Digest { connected, closed } => {
                 let changes = self.liveness.digest(&connected, grace, at);

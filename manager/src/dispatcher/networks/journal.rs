@@ -9,15 +9,22 @@ use super::{
     host_table::{build_hosts, update_hosts},
     proxy_table::{PROXY_NETWORK, ProxyTable},
 };
-use crate::{dispatcher::networks, routes::changes_restriction, store::Committed};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::{
+    dispatcher::{claim_table::ClaimTable, networks},
+    routes::changes_restriction,
+    store::Committed,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 use swarm_protocol::{
     NetworkDelta, SharedNetworkDelta,
     proxy::{ProxyConfig, ProxyDelta, diff_maps},
     restriction::HostTable,
 };
 use swarm_state::{IdMap, Key, Object, State, Task};
-use swarm_types::{NetworkId, NodeId, TaskState};
+use swarm_types::{NetworkId, NodeId, TaskState, claims::ClaimedCopy};
 
 /// A session that lags by more entries sends a complete assignment.
 const ENTRIES_MAX: usize = 4096;
@@ -48,6 +55,8 @@ pub(crate) struct EntryEffect {
     proxy: Option<ProxyTable>,
     /// `None` if the table is unchanged.
     hosts: Option<HostTable>,
+    /// `None` if the table is unchanged.
+    claims: Option<ClaimTable>,
 }
 
 /// The tables that a session compares with its last version. Cheap to clone.
@@ -55,6 +64,7 @@ pub(crate) struct EntryEffect {
 pub(crate) struct ClusterTables {
     proxy: ProxyTable,
     hosts: HostTable,
+    claims: ClaimTable,
 }
 
 impl EntryEffect {
@@ -69,7 +79,12 @@ impl EntryEffect {
         let on_networks = networks::deltas(state, &rows).into_iter().map(|(id, delta)| (id, delta.into())).collect();
         let data_paths = (!rows.nodes.is_empty()).then(|| networks::data_paths(state, &rows.nodes).into());
         let entry = Entry { index: committed.index, networks: on_networks, moved: rows.nodes, data_paths, changes };
-        Self { nodes: affected_nodes(committed), networks, entry, proxy, hosts: update_hosts(&tables.hosts, state, &committed.events) }
+        let claims = tables.claims.after(state, &committed.events);
+        let mut nodes = affected_nodes(committed);
+        if let Some((nodes, claims)) = nodes.as_mut().zip(claims.as_ref()) {
+            nodes.extend(claims.changed_nodes(&tables.claims));
+        }
+        Self { nodes, networks, entry, proxy, claims, hosts: update_hosts(&tables.hosts, state, &committed.events) }
     }
 
     /// Whether a node's data path address or the table of hosts changed.
@@ -172,6 +187,7 @@ pub(crate) struct NetworkCursor {
     /// The part of the [`ProxyTable`] that the node has.
     pub(crate) proxy: ProxyConfig,
     hosts: HostTable,
+    pub(crate) claims: Arc<[ClaimedCopy]>,
 }
 
 /// The network changes that a session has to send.
@@ -190,12 +206,12 @@ impl Journal {
     pub(crate) fn new(state: State) -> Self {
         let applied = state.applied();
         let proxy = ProxyTable::default().after(&state, &[]).unwrap_or_default();
-        let tables = ClusterTables { proxy, hosts: build_hosts(&state) };
+        let tables = ClusterTables { proxy, hosts: build_hosts(&state), claims: ClaimTable::build(&state) };
         Self { since: applied, until: applied, all_nodes: applied, state, tables, ..Self::default() }
     }
 
     /// Adds a committed entry. `state` is the state after that entry.
-    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, hosts, .. }: EntryEffect) {
+    pub(crate) fn push(&mut self, state: &State, EntryEffect { nodes, entry, proxy, hosts, claims, .. }: EntryEffect) {
         let index = entry.index;
         // After a reset of the journal, older entries may still arrive.
         if index > self.until {
@@ -205,6 +221,9 @@ impl Journal {
             }
             if let Some(hosts) = hosts {
                 self.tables.hosts = hosts;
+            }
+            if let Some(claims) = claims {
+                self.tables.claims = claims;
             }
         }
         match nodes {
@@ -290,6 +309,7 @@ impl Journal {
         let sent = std::mem::replace(&mut cursor.proxy, self.tables.proxy.config_of(state, node));
         delta.proxy = Some(cursor.proxy.changes_since(&sent)).filter(|changes| *changes != ProxyDelta::default()).map(Box::new);
         delta.hosts = diff_maps(&std::mem::replace(&mut cursor.hosts, self.tables.hosts.clone()), &self.tables.hosts);
+        cursor.claims = self.tables.claims.of_node(node);
         cursor.until = self.until;
         NetworkUpdate { delta, only_networks: same.is_some() && !complete, complete, cursor }
     }

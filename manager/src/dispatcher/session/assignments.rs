@@ -115,8 +115,10 @@ impl SentAssignments {
         let changed: Vec<AssignedTask> = desired.values().filter(|task| is_changed(task)).cloned().collect();
         let removed: Vec<TaskId> = self.tasks.keys().filter(|id| !desired.contains_key(id)).copied().collect();
         let payloads = self.payloads(state, &desired, from.is_none());
+        let has_new_claims = if from.is_some() { cursor.claims != self.networks.claims } else { !cursor.claims.is_empty() };
+        let claims = has_new_claims.then(|| Arc::clone(&cursor.claims));
         self.networks = cursor;
-        if from.is_some() && networks.is_empty() && changed.is_empty() && removed.is_empty() && payloads.is_empty() {
+        if from.is_some() && networks.is_empty() && changed.is_empty() && removed.is_empty() && payloads.is_empty() && claims.is_none() {
             return None;
         }
         let specs: BTreeSet<SpecId> = desired.values().map(|t| t.spec).collect();
@@ -126,7 +128,7 @@ impl SentAssignments {
         (self.generation, self.specs) = (Some(generation), specs);
         self.tasks = desired.values().map(|task| (task.id, (task.desired_state, task.spec))).collect();
         self.restrictions = desired.into_values().filter_map(|task| Some((task.id, task.restriction?))).collect();
-        Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads })
+        Some(Assignment { from, generation, specs: specs_new, tasks: changed, removed, specs_removed, networks, payloads, claims })
     }
 
     /// Returns the secrets, configs and credentials to add and to remove. A `complete` result has all that the live tasks need.
@@ -259,6 +261,7 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         restriction: task_restriction(state, task),
         existing_volumes: swarm_planner::existing_volumes(state, task),
         awaits_volumes: swarm_planner::awaits_volumes(state, task),
+        exclusive_data: swarm_planner::exclusive_data(state, task),
         start_priority: super::start_priority::choose_start_priority(state, task),
     }
 }

@@ -430,6 +430,10 @@ fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Re
             outbox.set_problems(problems);
             Ok(())
         }
+        FromAgent::Copies(reports) => {
+            outbox.forward_copies(reports);
+            Ok(())
+        }
         FromAgent::Goodbye { reason } => {
             tracing::info!(%node_id, %reason, "agent ends its session");
             Err(SessionEnd::Goodbye)

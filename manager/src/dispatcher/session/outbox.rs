@@ -1,12 +1,14 @@
 //! Forwards a session's statuses, descriptions and problems to the leader, and retries until the leader accepts them.
 
-use crate::dispatcher::shared::DispatcherState;
+use crate::dispatcher::{claim_table::NAME_BYTES_MAX, shared::DispatcherState};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_protocol::{LeaderMessage, LeaderResponse, StatusReport};
-use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus};
+use swarm_protocol::{COPY_REPORTS_MAX, LeaderMessage, LeaderResponse, StatusReport};
+use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus, claims::CopyReport};
 use tokio_util::task::AbortOnDropHandle;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Limits the writes that one node causes with reports about its copies.
+const COPIES_INTERVAL: Duration = Duration::from_millis(500);
 /// Limits the messages of all sessions that wait for the leader. More would time out in its queue, and use up the HTTP/2 streams that the
 /// digests need. The leader holds several copies of each.
 pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 96;
@@ -23,11 +25,13 @@ pub(crate) struct Outbox {
     statuses: BTreeMap<TaskId, TaskStatus>,
     description: Option<Box<NodeDescription>>,
     problems: Option<Vec<String>>,
+    /// Runs beside `in_flight`, so that it delays no status.
+    copies: Option<AbortOnDropHandle<()>>,
 }
 
 impl Outbox {
     pub(crate) fn new(shared: Arc<DispatcherState>, node_id: NodeId) -> Self {
-        Self { shared, node_id, in_flight: None, seq: None, statuses: BTreeMap::new(), description: None, problems: None }
+        Self { shared, node_id, in_flight: None, seq: None, statuses: BTreeMap::new(), description: None, problems: None, copies: None }
     }
 
     /// Merges a batch into the queue. An acknowledgement covers all earlier sequence numbers.
@@ -48,6 +52,22 @@ impl Outbox {
 
     pub(super) fn set_problems(&mut self, problems: Vec<String>) {
         self.problems = Some(problems);
+    }
+
+    /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats them.
+    pub(super) fn forward_copies(&mut self, reports: Vec<CopyReport>) {
+        if self.copies.as_ref().is_some_and(|delivery| !delivery.is_finished()) {
+            return;
+        }
+        let reports = reports.iter().filter(|report| report.name.len() <= NAME_BYTES_MAX).take(COPY_REPORTS_MAX).cloned().collect();
+        let message = LeaderMessage::Copies { node_id: self.node_id, reports };
+        let shared = Arc::clone(&self.shared);
+        self.copies = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            if let Ok(_permit) = shared.outbox_permits.acquire().await {
+                drop(shared.link.send(message).await);
+            }
+            tokio::time::sleep(COPIES_INTERVAL).await;
+        })));
     }
 
     /// Waits until the leader accepts a status batch, and returns its sequence number. Cancel-safe.

@@ -1,9 +1,9 @@
 //! Chooses the tasks that a busy node starts first: one replica of each service, and all tasks with data.
 
-use swarm_planner::{is_desired, replicas};
+use swarm_planner::{group_claims, is_desired, replicas};
 use swarm_protocol::StartPriority;
 use swarm_state::{State, Task};
-use swarm_types::{TaskState, volumes::has_local_data};
+use swarm_types::{TaskState, claims::DataClaim};
 
 /// A larger service starts one of this many slots first. That needs no search through its tasks.
 const REPLICAS_PER_FIRST_MAX: u64 = 16;
@@ -16,7 +16,7 @@ fn is_further_replica(state: &State, task: &Task) -> bool {
     // A primary waits for its sidecars.
     let service = task.service_id.filter(|_| task.primary.is_none()).and_then(|id| state.service(id));
     let Some(service) = service.filter(|service| service.current.spec.mode.replicated.is_some()) else { return false };
-    if has_local_data(&service.current.spec.task_template) {
+    if group_claims(state, service).any(DataClaim::has_home) {
         return false;
     }
     if replicas(service) > REPLICAS_PER_FIRST_MAX {

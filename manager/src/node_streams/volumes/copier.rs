@@ -51,8 +51,8 @@ impl From<VolumeError> for CopyError {
 
 /// Only the target can report a success.
 async fn run_pass(streams: &NodeStreams, order: &CopyOrder, is_final: bool, copied_bytes: &AtomicU64) -> Result<(), VolumeError> {
-    let CopyOrder { attempt, source, target, replaces_kept_copy, .. } = *order;
-    let pass = Pass { volume: order.volume.clone(), attempt, source_node: source.to_string(), is_final, replaces_kept_copy };
+    let CopyOrder { attempt, source, target, replaces_kept_copy, sets_aside, .. } = *order;
+    let pass = Pass { volume: order.volume.clone(), attempt, source_node: source.to_string(), is_final, replaces_kept_copy, sets_aside };
     let (mut source, mut target) = tokio::try_join!(
         VolumeStream::open(streams, source, Request::Send(pass.clone())),
         VolumeStream::open(streams, target, Request::Receive(pass.clone()))

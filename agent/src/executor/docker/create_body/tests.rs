@@ -17,7 +17,6 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         stack: None,
         host_settings: Default::default(),
         restriction: None,
-        existing_volumes: [].into(),
         start_priority: Default::default(),
         task_id,
         node_id: NodeId::from_random([2; 16]),

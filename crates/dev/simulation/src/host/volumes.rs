@@ -1,7 +1,8 @@
-//! The local volumes of all hosts, for the one volume that a world has.
+//! Writes and copies the volumes in the engines of all hosts.
 //!
-//! Each container that mounts it writes at every tick. It must find all earlier writes, so no two nodes ever write, and no copy is partial.
+//! The content of a copy is the number of its last write. A writer that finds another number than the newest has missed a write.
 
+use super::engine::Engine;
 use futures_util::future::BoxFuture;
 use std::{
     collections::BTreeMap,
@@ -12,32 +13,54 @@ use swarm_manager::volumes::{CopyError, CopyOrder, VolumeCopier};
 use swarm_types::{NodeId, TaskId};
 
 #[derive(Default)]
-struct VolumeContents {
-    /// The number of writes in the volume of each node.
-    writes: BTreeMap<NodeId, u64>,
-    /// The newest attempt that each node has installed.
+struct VolumeHistory {
+    /// The node and the number of the last write to each volume.
+    last_writes: BTreeMap<String, (NodeId, u64)>,
+    /// The newest attempt that each node has installed. A world moves only one volume.
     installed: BTreeMap<NodeId, u64>,
-    total_writes: u64,
 }
 
 /// Unlike an agent, it copies a volume that is in use.
 #[derive(Default)]
-pub(crate) struct SimulatedVolumes(Mutex<VolumeContents>);
+pub(crate) struct SimulatedVolumes {
+    engines: BTreeMap<NodeId, Engine>,
+    history: Mutex<VolumeHistory>,
+}
 
 impl SimulatedVolumes {
-    pub(crate) fn write(&self, node: NodeId, task: TaskId) -> Result<(), String> {
-        let VolumeContents { writes, total_writes, .. } = &mut *self.contents();
-        let own = writes.entry(node).or_default();
-        if own != total_writes {
-            return Err(format!("task {task} on node {node} finds {own} of {total_writes} writes"));
+    pub(crate) fn new(engines: BTreeMap<NodeId, Engine>) -> Self {
+        Self { engines, history: Mutex::default() }
+    }
+
+    /// Fails unless the task finds all earlier writes.
+    pub(crate) fn write(&self, name: &str, node: NodeId, task: TaskId) -> Result<(), String> {
+        let own = self.read(name, node);
+        let total = self.total_writes(name);
+        if own != Some(total) {
+            return Err(format!("task {task} on node {node} finds {own:?} of {total} writes in volume {name}"));
         }
-        *own += 1;
-        *total_writes += 1;
+        self.overwrite(name, node);
         Ok(())
     }
 
-    fn contents(&self) -> MutexGuard<'_, VolumeContents> {
-        self.0.lock().expect("the lock is not poisoned")
+    /// Makes the node's copy the newest one.
+    pub(crate) fn overwrite(&self, name: &str, node: NodeId) {
+        let number = self.total_writes(name) + 1;
+        self.engines[&node].executor().set_volume_writes(name, number);
+        self.history().last_writes.insert(name.to_owned(), (node, number));
+    }
+
+    /// The intruder's node has no engine.
+    fn read(&self, name: &str, node: NodeId) -> Option<u64> {
+        self.engines.get(&node)?.executor().volume_writes(name)
+    }
+
+    fn total_writes(&self, name: &str) -> u64 {
+        self.history().last_writes.get(name).map_or(0, |(_, number)| *number)
+    }
+
+    fn history(&self) -> MutexGuard<'_, VolumeHistory> {
+        self.history.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -47,8 +70,8 @@ async fn transfer() -> Result<(), CopyError> {
 }
 
 impl VolumeCopier for SimulatedVolumes {
-    fn find<'a>(&'a self, _: NodeId, _: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
-        Box::pin(async { transfer().await.map(|()| Vec::new()) })
+    fn find<'a>(&'a self, node: NodeId, names: &'a [String]) -> BoxFuture<'a, Result<Vec<String>, CopyError>> {
+        Box::pin(async move { transfer().await.map(|()| names.iter().filter(|name| self.read(name, node).is_some()).cloned().collect()) })
     }
 
     fn warm_copy<'a>(&'a self, _: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
@@ -56,22 +79,21 @@ impl VolumeCopier for SimulatedVolumes {
     }
 
     fn final_copy<'a>(&'a self, order: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
-        let writes = self.contents().writes.get(&order.source).copied().unwrap_or_default();
+        let writes = self.read(&order.volume, order.source).unwrap_or_default();
         Box::pin(async move {
             transfer().await?;
-            let mut contents = self.contents();
-            if contents.installed.get(&order.target) < Some(&order.attempt) {
-                contents.installed.insert(order.target, order.attempt);
-                contents.writes.insert(order.target, writes);
+            let mut history = self.history();
+            if history.installed.get(&order.target) < Some(&order.attempt) {
+                history.installed.insert(order.target, order.attempt);
+                self.engines[&order.target].executor().install_volume(&order.volume, writes);
             }
             Ok(())
         })
     }
 
     fn abort<'a>(&'a self, order: &'a CopyOrder) -> BoxFuture<'a, Result<(), CopyError>> {
-        let mut contents = self.contents();
-        if contents.installed.get(&order.target) == Some(&order.attempt) {
-            contents.writes.remove(&order.target);
+        if self.history().installed.get(&order.target) == Some(&order.attempt) {
+            self.engines[&order.target].executor().remove_volume(&order.volume);
         }
         Box::pin(transfer())
     }

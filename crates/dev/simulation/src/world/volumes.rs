@@ -119,7 +119,7 @@ impl MoveRun<'_> {
         self.writers = 0;
         for (index, host) in self.world.hosts.iter().enumerate() {
             for task in host.agent_setup.engine.running() {
-                host.manager_setup.volumes.write(node_id(index), task)?;
+                self.world.volumes.write(VOLUME, node_id(index), task)?;
                 self.writers += 1;
                 self.path.push(node_id(index));
             }

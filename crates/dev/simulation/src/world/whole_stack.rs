@@ -70,7 +70,7 @@ pub(super) fn run_containers(world: &World) -> Result<(), String> {
             if task.service_id == Some(job.id) && world.now.subsec_millis() == 0 {
                 host.agent_setup.engine.die(task.id, 0, String::new());
             } else if tasks_of(state, DATABASE).any(|writer| writer.id == task.id) {
-                host.manager_setup.volumes.write(node_id(index), task.id)?;
+                world.volumes.write("data", node_id(index), task.id)?;
             }
         }
     }

@@ -11,11 +11,11 @@ use crate::{
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
     volume_moves::{printable, require_no_global_user},
-    volumes::mounts::{group_users, slot_volumes},
+    volumes::mounts::{group_users, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Task, Volume, VolumeMove};
-use swarm_types::{NodeId, NodeState, ServiceId, TaskState, Timestamp, volumes::MovePhase};
+use swarm_types::{NodeId, NodeState, ServiceId, TaskState, Timestamp, claims::is_bind_path, volumes::MovePhase};
 
 /// A successor may need another one on its node first, for an affinity.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ struct MovePass<'w, 'a> {
 impl<'a> MovePass<'_, 'a> {
     /// Returns the next phase, or the reason why the move fails.
     fn advance(&mut self) -> Result<MovePhase, String> {
-        let VolumeMove { volumes, source, phase, error, .. } = self.moving;
+        let VolumeMove { volumes, source, target, phase, error, .. } = self.moving;
         if *phase == MovePhase::Cancelling {
             return Err(error.clone());
         }
@@ -55,15 +55,17 @@ impl<'a> MovePass<'_, 'a> {
             return Ok(*phase);
         }
         let state = self.planning.state;
-        let old_tasks = self.replicas_on(*source);
-        let successors = self.replicas_on(self.moving.target);
+        let is_replacing = replaces_used_copy(state, self.moving);
+        let old_nodes = || [*source].into_iter().chain(is_replacing.then_some(*target));
+        let old_tasks = Vec::from_iter(old_nodes().flat_map(|node| self.replicas_on(node)));
+        let successors = self.successors();
         let live = old_tasks.iter().filter(|(_, task)| is_live(task));
         self.planning.moving_slots.extend(live.chain(&successors).map(|(service, task)| (*service, SlotKey::of(task))));
         if *phase == MovePhase::Finishing {
             return Ok(*phase);
         }
         require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
-        let mut running = group_users(state, volumes, *source).into_iter().filter(|task| is_on_node(task));
+        let mut running = old_nodes().flat_map(|node| group_users(state, volumes, node)).filter(|task| is_on_node(task));
         if *phase == MovePhase::Stopping {
             return running.next().map_or(Ok(MovePhase::Finishing), |task| self.wait_for(task, "did not stop"));
         }
@@ -77,7 +79,7 @@ impl<'a> MovePass<'_, 'a> {
         if let Some(job) = running.find(|task| task.job_iteration.is_some()) {
             return self.wait_for(job, "did not complete");
         }
-        if old_tasks.iter().filter(|(service, task)| is_live(task) && self.ensure_successor(*service, task)).count() > 0 {
+        if old_tasks.iter().filter(|(service, task)| !is_replacing && is_live(task) && self.ensure_successor(*service, task)).count() > 0 {
             return Ok(*phase);
         }
         for (service, task) in old_tasks {
@@ -112,6 +114,10 @@ impl<'a> MovePass<'_, 'a> {
         replicas.filter_map(|task| Some((state.service(task.service_id?)?.id, task))).collect()
     }
 
+    fn successors(&self) -> Vec<(ServiceId, &'a Arc<Task>)> {
+        if replaces_used_copy(self.planning.state, self.moving) { Vec::new() } else { self.replicas_on(self.moving.target) }
+    }
+
     fn service_pass(&mut self, service: ServiceId) -> ServicePass<'_, 'a> {
         ServicePass::new(self.planning, service, false)
     }
@@ -123,7 +129,7 @@ impl<'a> MovePass<'_, 'a> {
         let mut pass = self.service_pass(service);
         let tasks = pass.tasks(key);
         if tasks.iter().any(|task| is_desired(task) && task.node_id == Some(*target))
-            || slot_volumes(pass.planning.state, pass.template_for(old).spec.id, old.slot).is_disjoint(volumes)
+            || slot_data(pass.planning.state, pass.template_for(old).spec.id, old.slot).is_disjoint(volumes)
         {
             return false;
         }
@@ -141,9 +147,12 @@ impl<'a> MovePass<'_, 'a> {
         }
         // An update may have added a volume since the start of the move.
         let state = self.planning.state;
-        let is_elsewhere =
-            |volume: &&Arc<Volume>| !volume.copies.is_empty() && volume.current_copies().all(|(node, _)| node != self.moving.target);
-        let names = slot_volumes(state, task.spec, task.slot);
+        let is_elsewhere = |volume: &&Arc<Volume>| {
+            !is_bind_path(&volume.name)
+                && volume.homes().next().is_some()
+                && volume.current_copies().all(|(node, _)| node != self.moving.target)
+        };
+        let names = slot_data(state, task.spec, task.slot);
         let absent = names.difference(&self.moving.volumes).filter_map(|name| state.volumes().named(name)).find(is_elsewhere);
         absent
             .map_or(Ok(()), |volume| Err(format!("{} also needs volume {}, which is not on the target", self.slot_name(task), volume.name)))
@@ -173,7 +182,7 @@ impl<'a> MovePass<'_, 'a> {
 
     /// Removes the successors, and gives each stopped slot a new task regardless of its restart policy.
     fn return_to_source(&mut self) -> MovePhase {
-        let successors = self.replicas_on(self.moving.target);
+        let successors = self.successors();
         for (service, successor) in &successors {
             let key = SlotKey::of(successor);
             let mut pass = self.service_pass(*service);

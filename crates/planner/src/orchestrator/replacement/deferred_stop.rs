@@ -8,16 +8,18 @@
 use super::{
     handover::{fits_anywhere, fits_in_place_of},
     restart::should_restart,
-    settings::{UpdateSettings, has_single_writer_storage, is_stop_first_singleton},
+    settings::{UpdateSettings, is_stop_first_singleton},
 };
 use crate::{
     orchestrator::service_pass::ServicePass,
     predicates::{is_desired, is_ready, is_unschedulable},
+    service_status::replicas,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
+    volumes::mounts::{group_claims, has_anonymous_data},
 };
 use swarm_state::{DeferredStop, Task};
-use swarm_types::{Availability, NodeState, ServiceSpec, TaskState, host_access::HostOption, volumes::has_local_data};
+use swarm_types::{Availability, NodeState, ServiceSpec, TaskState, claims::Storage, host_access::HostOption};
 
 /// Marks a desired task that this pass stops. [`advance_slot`] must follow, because it checks the other conditions.
 pub(crate) fn defer_if_node_is_down(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
@@ -70,16 +72,15 @@ fn may_run_twice(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let service = pass.service();
     let spec = &service.current.spec;
     let uses_host = |spec: &ServiceSpec| {
-        has_local_data(&spec.task_template)
-            || spec.labels.contains_key(HostOption::Device.label())
-            || spec.task_template.networks.iter().any(|network| network.target == "host")
+        spec.labels.contains_key(HostOption::Device.label()) || spec.task_template.networks.iter().any(|network| network.target == "host")
     };
     let sidecars = state.sidecars_of(spec).map(|sidecar| &sidecar.current);
     let is_exclusive = is_stop_first_singleton(&service)
-        || has_single_writer_storage(state, &service)
+        || group_claims(state, &service)
+            .any(|claim| claim.has_home() || claim.storage == Storage::Device || claim.has_single_writer(replicas(&service)))
         || service.active_specs().chain(sidecars).any(|stored| uses_host(&stored.spec))
         // The writes that the task would acknowledge never reach its successor.
-        || task.status.container_status.as_ref().is_some_and(|container| container.has_anonymous_volume)
+        || has_anonymous_data(state, task)
         // A node-local network may have a single address.
         || task.attachments.iter().any(|attachment| attachment.addresses.is_empty());
     // The task of a rival service may wait for the end of this one.

@@ -73,6 +73,7 @@ fn start_ready_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         match waits_until(pass, key, &task) {
             Some(at) => pass.recheck_at(at, key),
             None if awaits_displaced_task(pass, &task) => {}
+            None if task.node_id.is_some_and(|node| pass.planning.explain_former_writer(&task, node).is_some()) => {}
             None => pass.edit(key, task.id, |task| {
                 task.desired_state = target_state;
                 task.start_after = None;
@@ -113,7 +114,9 @@ pub(super) fn fits_anywhere(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
     let request = PlacementRequest::of(pass.planning.state, pass.id, template);
     let loads = &*pass.planning.loads;
     let binding = pass.planning.volumes.binding(task, pass.planning.templates);
-    loads.nodes().any(|(node, _)| binding.allows(node) && task.node_id.is_none_or(|own| own == node) && request.check(node, loads).is_ok())
+    loads.nodes().any(|(node, _)| {
+        binding.allows(node) && task.node_id.or(binding.home()).is_none_or(|own| own == node) && request.check(node, loads).is_ok()
+    })
 }
 
 /// Whether `task` is ready, or is unschedulable and fits once `old` stops, alone or as part of a swap.

@@ -5,10 +5,11 @@ use crate::{
     predicates::is_live,
     service_status::replicas,
     specs::defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
+    volumes::mounts::group_claims,
 };
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
-use swarm_types::{FailureAction, HealthConfig, Mount, MountType, TaskState, Timestamp, UpdateOrder, UpdateState};
+use swarm_types::{FailureAction, HealthConfig, TaskState, Timestamp, UpdateOrder, UpdateState};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -59,7 +60,9 @@ impl UpdateSettings {
     /// is the only writer of its storage.
     pub(crate) fn for_move(state: &State, service: &Service) -> Self {
         let settings = Self::of(service);
-        if service.current.spec.update_config.is_some() || has_single_writer_storage(state, service) {
+        if service.current.spec.update_config.is_some()
+            || group_claims(state, service).any(|claim| claim.has_single_writer(replicas(service)))
+        {
             return settings;
         }
         Self { parallelism: usize::MAX, start_first: true, ..settings }
@@ -82,20 +85,6 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     let mut identities = spec.task_template.container_spec.iter().flat_map(|container| container.env.iter().chain([&container.hostname]));
     let is_singleton = spec.mode.replicated.is_none() || replicas(service) == 1 || identities.any(|text| text.contains("{{"));
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
-}
-
-/// Whether a slot has a writable mount that it shares with no other slot. The mount may be a network file system, on which two tasks of a
-/// database would corrupt the data.
-pub(crate) fn has_single_writer_storage(state: &State, service: &Service) -> bool {
-    let is_storage = |mount: &&Mount| matches!(mount.kind, MountType::Bind | MountType::Volume) && !mount.read_only;
-    let specs = service.active_specs().chain(state.sidecars_of(&service.current.spec).map(|sidecar| &sidecar.current));
-    let mounts = specs.flat_map(|stored| &stored.spec.task_template.container_spec).flat_map(|container| &container.mounts);
-    mounts.filter(is_storage).any(|mount| {
-        let driver = mount.volume_options.iter().filter_map(|options| options.driver_config.as_ref());
-        let mut locations = driver.flat_map(|driver| driver.options.values()).chain([&mount.source]);
-        // A template such as `{{.Task.Slot}}` gives each slot its own location.
-        locations.any(|location| location.contains("{{") || replicas(service) == 1 && !location.is_empty())
-    })
 }
 
 /// Returns the longest time that the spec's health check needs to declare a container unhealthy. The planner does not know the health check

@@ -204,7 +204,7 @@ fn run_round(world: &mut World) {
             world.commit(batch.by, batch.changes);
         }
     }
-    world.commit(Actor::Planner, record_search(&world.state, &volumes_to_search(&world.state), &BTreeMap::new(), world.now));
+    world.commit(Actor::Planner, record_search(&world.state, &volumes_to_search(&world.state), &BTreeMap::new()));
     let copies = world.state.volumes().active_moves().flat_map(|moving| end_copy_pass(&world.state, moving, Ok(()), world.now));
     world.commit(Actor::Planner, copies.collect());
     Operator(world).advance_deployment();

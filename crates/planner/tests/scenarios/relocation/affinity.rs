@@ -8,7 +8,7 @@ fn a_follower_waits_for_its_partner_and_outlives_it() {
     assert_eq!(world.newest("web.1").status.err, "no suitable node (must run with db, missing on 3 nodes)");
     assert_eq!(waiting_reason(&world.newest("web.1"), world.now), Some("with"));
     world = world.service_with("db", 1, constrain(&["node.hostname in (n2)"]));
-    assert_eq!(preview_placement(&world.state, &[world.get("web").id, world.get("db").id]), []);
+    assert_eq!(preview_placement(&world.state, &[world.get("web").id, world.get("db").id]).failures, []);
     world.step();
     assert_eq!(world.spread("web"), [0, 2, 0]);
     world.remove("db");

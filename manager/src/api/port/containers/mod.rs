@@ -10,6 +10,7 @@ pub(super) mod describe;
 pub(super) mod distribution;
 pub(super) mod exec;
 pub(super) mod relay;
+pub(in crate::api) mod standalone;
 pub(super) mod terminal;
 pub(super) mod volumes;
 

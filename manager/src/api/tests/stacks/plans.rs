@@ -47,7 +47,7 @@ pub(super) async fn settle(world: &World) {
                 Change::update(Object::Task(task))
             })
         };
-        let volumes = swarm_planner::record_search(&state, &swarm_planner::volumes_to_search(&state), &Default::default(), now);
+        let volumes = swarm_planner::record_search(&state, &swarm_planner::volumes_to_search(&state), &Default::default());
         let changes = state.tasks().filter_map(report).chain(volumes).collect();
         world.store.propose(Batch { by: Actor::Agent, guards: Vec::new(), changes }).await.unwrap();
         advance_stack(&world.context, "shop", LeaderTime { now, leader_since }).await.unwrap();

@@ -89,6 +89,7 @@ impl FakeAgent {
             tasks: vec![],
             removed: vec![],
             specs_removed: vec![],
+            claims: None,
             networks: rmp_serde::from_slice(&written).expect("decodes"),
             payloads: PayloadDelta::default(),
         };

@@ -1,0 +1,46 @@
+//! The operations on the volumes and the bind sources of this host. `worker/copies` decides what their results mean.
+
+use super::ExecutorFuture;
+use futures_util::stream::BoxStream;
+use std::collections::BTreeSet;
+use swarm_types::claims::{ClaimedCopy, is_bind_path};
+use swarm_volumes::{CopyMarker, VolumeDirectory};
+use tokio::sync::watch;
+
+/// The volumes that the agent's sockets do not delete. `None` until the agent knows them.
+pub type ProtectedVolumes = Option<BTreeSet<String>>;
+
+pub trait LocalData: Send + Sync {
+    /// `name` is that of a volume, or the path of a bind.
+    fn observe_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, CopyObservation>;
+
+    /// The marker is on the disk when the call succeeds.
+    fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()>;
+
+    /// Streams the names of the volumes that may have changed since the call. An empty name stands for all. Ends when the engine
+    /// disconnects.
+    fn volume_changes(&self) -> BoxStream<'_, String>;
+
+    fn protected_volumes(&self) -> &watch::Sender<ProtectedVolumes>;
+
+    fn protect_volumes(&self, claims: &[ClaimedCopy]) {
+        let protected = claims.iter().filter(|claim| claim.is_protected && !is_bind_path(&claim.name));
+        self.protected_volumes().send_replace(Some(protected.map(|claim| claim.name.clone()).collect()));
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyObservation {
+    Missing,
+    /// An import has yet to install its files.
+    Importing,
+    /// Network storage, memory, a socket or a device.
+    Exempt,
+    /// The agent cannot see the engine's files.
+    Hidden,
+    /// A bind, or a volume that mounts a path or a disk. It has no marker.
+    Path {
+        is_empty: bool,
+    },
+    Volume(VolumeDirectory),
+}

@@ -1,0 +1,175 @@
+//! Keeps the volumes that the cluster needs from `POST /volumes/prune` and `DELETE /volumes/{name}`.
+//!
+//! The engine's prune has no filter for names, and labels cannot change. So the gateway selects and removes the other volumes itself.
+
+use crate::{
+    blocking::run_blocking,
+    executor::ProtectedVolumes,
+    gateway::{
+        backends::{engine::Engine, nodes::error_of},
+        http::{
+            filters::{Filters, has_all},
+            reply::{self, Body, parse_success, relay},
+            status::ApiError,
+            target::Target,
+            version,
+        },
+    },
+};
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use serde_json::{Map, Value, json};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use swarm_types::ApiVersion;
+use swarm_volumes::{LABEL_DESTINATION, measure_volume};
+use tokio::{
+    sync::{Mutex, watch},
+    time::timeout,
+};
+
+/// A starting agent reads its last assignment within this time.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// A volume that takes longer adds nothing to the reclaimed space.
+const MEASURE_TIME_MAX: Duration = Duration::from_secs(60);
+/// From this version on, a prune removes named volumes only with the filter `all`.
+const ALL_FILTER_API: ApiVersion = ApiVersion::new(1, 42);
+const LABEL_ANONYMOUS: &str = "com.docker.volume.anonymous";
+const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them when it has reached a manager";
+
+pub(crate) struct VolumeGuard {
+    protected_rx: watch::Receiver<ProtectedVolumes>,
+    hostname: String,
+    prune_lock: Mutex<()>,
+}
+
+impl Default for VolumeGuard {
+    /// Protects nothing.
+    fn default() -> Self {
+        Self::new(watch::channel(Some(BTreeSet::new())).1, String::new())
+    }
+}
+
+impl VolumeGuard {
+    pub(crate) fn new(protected_rx: watch::Receiver<ProtectedVolumes>, hostname: String) -> Self {
+        Self { protected_rx, hostname, prune_lock: Mutex::new(()) }
+    }
+
+    /// A node that does not know its claims allows the removal, because the client has named the volume.
+    pub(in crate::gateway) async fn remove(
+        &self,
+        engine: &Arc<Engine>,
+        request: Request<Incoming>,
+        target: &Target,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        let is_protected = self.wait_for_names().await.is_some_and(|names| names.contains(name));
+        if !is_protected || engine.fetch(Method::GET, &target.with_query(""), Bytes::new()).await?.status == StatusCode::NOT_FOUND {
+            return engine.forward(request, target).await;
+        }
+        let advice = format!("to delete its data, run `swarm volume rm --node {} {name}`", self.hostname);
+        Err(ApiError::new(StatusCode::CONFLICT, format!("remove {name}: volume is in use - the swarm needs it; {advice}")))
+    }
+
+    pub(in crate::gateway) async fn prune(
+        &self,
+        engine: &Arc<Engine>,
+        request: Request<Incoming>,
+        target: &Target,
+    ) -> Result<Response<Body>, ApiError> {
+        if self.wait_for_names().await.ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS))?.is_empty() {
+            return engine.forward(request, target).await;
+        }
+        let filters = Filters::of(&target.query).ok_or_else(|| ApiError::new(StatusCode::BAD_REQUEST, "invalid filter"))?;
+        let _lock = self.prune_lock.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, "a prune operation is already running"))?;
+        // No volume has both values. The engine only validates the filters and emits its event.
+        let mut unmatchable = filters.clone();
+        unmatchable.add("label", "swarm=0");
+        let validated = engine.fetch(Method::POST, &target.with_query(unmatchable.query_with("label", "swarm=1")), Bytes::new()).await?;
+        if !validated.status.is_success() {
+            return Ok(relay(validated));
+        }
+        let info = engine.info_or_last().await;
+        let api = version::clamp(target.version.unwrap_or(info.newest), info.oldest, info.newest);
+        let unused = target.at("/volumes").with_query(Filters::default().query_with("dangling", "true"));
+        let response = engine.fetch(Method::GET, &unused, Bytes::new()).await?;
+        let listed: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
+        let mut deleted = Vec::new();
+        let mut reclaimed = 0_u64;
+        for volume in listed["Volumes"].as_array().cloned().unwrap_or_default() {
+            if !is_selected(&volume, &filters, api) || self.protects(&volume) {
+                continue;
+            }
+            let mountpoint = PathBuf::from(volume["Mountpoint"].as_str().unwrap_or_default());
+            let bytes = run_blocking(move || measure_volume(&mountpoint, Instant::now() + MEASURE_TIME_MAX)).await.unwrap_or_default();
+            let removal = target.at(format!("/volumes/{}", volume["Name"].as_str().unwrap_or_default()));
+            // A claim may have arrived during the measurement. The engine refuses to remove a volume that is in use.
+            if !self.protects(&volume) && engine.fetch(Method::DELETE, &removal, Bytes::new()).await?.status.is_success() {
+                deleted.push(volume["Name"].clone());
+                reclaimed = reclaimed.saturating_add(bytes);
+            }
+        }
+        Ok(reply::json(StatusCode::OK, &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed})))
+    }
+
+    async fn wait_for_names(&self) -> ProtectedVolumes {
+        let mut protected_rx = self.protected_rx.clone();
+        drop(timeout(STARTUP_WAIT, protected_rx.wait_for(Option::is_some)).await);
+        self.protected_rx.borrow().clone()
+    }
+
+    /// A staging volume has the protection of the volume that its data is for.
+    fn protects(&self, volume: &Value) -> bool {
+        let mut names = [&volume["Name"], &volume["Labels"][LABEL_DESTINATION]].into_iter().filter_map(Value::as_str);
+        self.protected_rx.borrow().as_ref().is_none_or(|protected| names.any(|name| protected.contains(name)))
+    }
+}
+
+/// Whether the engine's prune removes this unused volume.
+fn is_selected(volume: &Value, filters: &Filters, api: ApiVersion) -> bool {
+    let labels = &volume["Labels"];
+    let excluded = filters.words("label!");
+    let includes_named = api < ALL_FILTER_API || matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"]);
+    volume["Driver"] == "local"
+        && volume["Options"].as_object().is_none_or(Map::is_empty)
+        && (includes_named || has_all(labels, &[LABEL_ANONYMOUS]))
+        && has_all(labels, &filters.words("label"))
+        && (excluded.is_empty() || !has_all(labels, &excluded))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gateway::http::target::percent_encoded;
+
+    #[test]
+    fn a_prune_selects_as_the_engine_does_and_keeps_protected_volumes() {
+        let guard = VolumeGuard::new(watch::channel(Some(BTreeSet::from(["data".to_owned()]))).1, String::new());
+        let volumes = [
+            json!({"Name": "data", "Driver": "local"}),
+            json!({"Name": "incoming", "Driver": "local", "Labels": {LABEL_DESTINATION: "data"}}),
+            json!({"Name": "named", "Driver": "local", "Labels": {"a": "1"}, "Options": {}}),
+            json!({"Name": "anonymous", "Driver": "local", "Labels": {LABEL_ANONYMOUS: ""}}),
+            json!({"Name": "nfs", "Driver": "local", "Options": {"type": "nfs"}}),
+            json!({"Name": "plugin", "Driver": "other"}),
+        ];
+        for (minor, text, expected) in [
+            (41, "{}", "named anonymous"),
+            (42, "{}", "anonymous"),
+            (42, r#"{"all":["false"]}"#, "anonymous"),
+            (42, r#"{"all":{"true":true}}"#, "named anonymous"),
+            (41, r#"{"label":["a=1"]}"#, "named"),
+            (41, r#"{"label!":["a"]}"#, "anonymous"),
+            (41, r#"{"label!":["a","b"]}"#, "named anonymous"),
+        ] {
+            let filters = Filters::of(&format!("?filters={}", percent_encoded(text))).expect("filters");
+            let pruned = volumes.iter().filter(|it| is_selected(it, &filters, ApiVersion::new(1, minor)) && !guard.protects(it));
+            assert_eq!(Vec::from_iter(pruned.filter_map(|it| it["Name"].as_str())).join(" "), expected, "1.{minor} {text}");
+        }
+    }
+}

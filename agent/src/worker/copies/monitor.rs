@@ -1,0 +1,115 @@
+//! Checks each claimed copy when it may have changed, and publishes the conditions that the managers do not know.
+
+use super::{
+    NodeClaims, PendingReports,
+    judge::{judge_copy, should_report},
+    with_pending_condition,
+};
+use crate::executor::{CopyObservation, Executor, ExecutorError};
+use futures_util::StreamExt as _;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_types::claims::{ClaimedCopy, CopyCondition, CopyReport, CopyRole};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+
+/// The interval of a report, and of the check of a copy that may return without an event.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Bounds how long a change without an event goes unnoticed, such as that of a bind.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct CopyMonitor {
+    pub(super) executor: Arc<dyn Executor>,
+    pub(super) claims_rx: watch::Receiver<NodeClaims>,
+    pub(super) reports_tx: watch::Sender<PendingReports>,
+    /// The copies that need no check while their claim and their use by a task stay the same.
+    pub(super) settled: BTreeMap<String, (ClaimedCopy, bool)>,
+}
+
+impl CopyMonitor {
+    pub(super) async fn run(mut self) {
+        while self.claims_rx.wait_for(|claims| !claims.copies.is_empty()).await.is_ok() {
+            // The box keeps the loop small on a node without claims.
+            Box::pin(self.follow_changes()).await;
+        }
+    }
+
+    /// Returns when the node has no claims or the engine has disconnected.
+    async fn follow_changes(&mut self) {
+        let executor = Arc::clone(&self.executor);
+        let mut changes = executor.local_data().volume_changes();
+        let mut full_check_at = Instant::now();
+        loop {
+            if full_check_at <= Instant::now() {
+                full_check_at = Instant::now() + FULL_CHECK_INTERVAL;
+                self.settled.clear();
+            }
+            let claims = self.claims_rx.borrow_and_update().clone();
+            let due = if self.check_copies(&claims).await { full_check_at } else { Instant::now() + REPEAT_INTERVAL };
+            if claims.copies.is_empty() {
+                return;
+            }
+            loop {
+                // All are cancel-safe.
+                let changed = tokio::select! {
+                    biased;
+                    Ok(()) = self.claims_rx.changed() => break,
+                    () = sleep_until(due) => break,
+                    changed = changes.next() => changed,
+                };
+                let Some(name) = changed else { return sleep(REPEAT_INTERVAL).await };
+                if name.is_empty() {
+                    self.settled.clear();
+                }
+                if name.is_empty() || self.settled.remove(&name).is_some() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Returns whether all copies are settled.
+    async fn check_copies(&mut self, claims: &NodeClaims) -> bool {
+        let mut previous = std::mem::take(&mut self.settled);
+        let mut reports = PendingReports::new();
+        for claim in claims.copies.iter() {
+            let is_mounted = claims.mounted.contains(&claim.name);
+            let input = (claim.clone(), is_mounted);
+            let is_due = claim.role != CopyRole::Expected && previous.remove(&claim.name).as_ref() != Some(&input);
+            let checked = if is_due { self.check_copy(claim, is_mounted, &mut reports).await } else { Ok(true) };
+            let is_settled = match checked {
+                Ok(is_settled) => is_settled,
+                Err(ExecutorError::Unreachable { .. }) => return false,
+                Err(error) => {
+                    tracing::warn!(volume = %claim.name, error = %crate::chain(&error), "the condition of a volume is unknown");
+                    !error.is_temporary()
+                }
+            };
+            if is_settled {
+                self.settled.insert(claim.name.clone(), input);
+            }
+        }
+        self.reports_tx.send_if_modified(|pending| {
+            *pending = reports;
+            !pending.is_empty()
+        });
+        self.settled.len() == claims.copies.len()
+    }
+
+    /// Returns whether the copy is settled.
+    async fn check_copy(&self, claim: &ClaimedCopy, is_mounted: bool, reports: &mut PendingReports) -> Result<bool, ExecutorError> {
+        let data = self.executor.local_data();
+        let observed = data.observe_copy(&claim.name).await?;
+        let verdict = judge_copy(&with_pending_condition(claim, &self.reports_tx.borrow()), observed, is_mounted);
+        if let Some(marker) = verdict.new_marker {
+            data.mark_volume(&claim.name, marker).await?;
+        }
+        let condition = verdict.condition;
+        if should_report(claim, condition) {
+            reports.insert(claim.name.clone(), CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition });
+            return Ok(false);
+        }
+        Ok(claim.role != CopyRole::Current || condition != CopyCondition::Lost && observed != CopyObservation::Importing)
+    }
+}

@@ -1,0 +1,21 @@
+//! Finds the data that is lost, superseded or left behind.
+
+use crate::{Kind, Observations, Problem, Reference};
+use swarm_planner::{UnsettledCopy, unsettled_copies};
+use swarm_types::{Severity, claims::CopyCondition};
+
+pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) -> Vec<Problem> {
+    let visible = unsettled_copies(&view.state).into_iter().filter(|unsettled| view.shows_service(unsettled.service));
+    let problems = visible.map(|UnsettledCopy { name, node, copy, service, cause, advice }| {
+        let (severity, verdict) = match copy.condition {
+            CopyCondition::Lost => (Severity::Error, "is lost"),
+            CopyCondition::Superseded(_) => (Severity::Error, "is outdated"),
+            _ => (Severity::Warning, "was left behind"),
+        };
+        let title = format!("The data of {} {verdict}", service.current.spec.name);
+        let since = copy.left_by.as_ref().filter(|_| severity == Severity::Warning).map_or(*now, |left| left.at);
+        let problem = Problem::warning(Reference::new(Kind::Volume, &format!("{name}@{node}"), name), since, title, &cause, &advice);
+        Problem { severity, service: Some(service.id), node: Some(node), ..problem }
+    });
+    problems.collect()
+}

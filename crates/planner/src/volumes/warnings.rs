@@ -1,0 +1,108 @@
+//! Says what a spec does to the data of its service, before it is stored.
+
+use super::{
+    conditions::explain_departure,
+    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, owner_of, resolve_name, spec_claims},
+    records::VolumeRecords,
+    writers::contested_data,
+};
+use crate::{
+    predicates::is_live,
+    service_status::replicas,
+    specs::{constraint::parse_constraints, spec_diff::is_up_to_date},
+};
+use swarm_state::{Service, State};
+use swarm_types::{
+    ServiceSpec, UpdateOrder,
+    claims::{DISPOSABLE_LABEL, DataClaim, Storage},
+    volumes::{STICKY_LABEL, sticky_label},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the volume {0} cannot be sticky, because its name is unknown until the task has a node: \
+     use only {{{{.Service.Name}}}}, {{{{.Service.ID}}}} and {{{{.Task.Slot}}}} in it"
+)]
+pub struct UnresolvedVolume(String);
+
+/// Accepts every spec without the label.
+pub fn check_sticky_spec(spec: &ServiceSpec) -> Result<(), UnresolvedVolume> {
+    unresolved_volume(spec).filter(|_| sticky_label(&spec.labels) == Some(true)).map_or(Ok(()), Err)
+}
+
+fn unresolved_volume(spec: &ServiceSpec) -> Option<UnresolvedVolume> {
+    let mut sources = DataClaim::of_spec(spec).filter(|claim| claim.storage == Storage::Volume).map(DataClaim::source);
+    let source = sources.find(|source| resolve_name(source, None, &spec.name, 1).is_none())?;
+    (!spec.mode.is_global()).then(|| UnresolvedVolume(source.to_owned()))
+}
+
+/// Warns if a task of the service can start without its data. The label `false` accepts that, and a constraint to one node prevents it.
+#[must_use]
+pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
+    if owner.mode.is_global() || sticky_label(&spec.labels).is_some() {
+        return None;
+    }
+    if is_sticky(state, owner) {
+        return unresolved_volume(spec).map(|error| error.to_string());
+    }
+    let records = VolumeRecords::new(state);
+    let (names, sources): (Vec<_>, Vec<_>) = spec_claims(spec, None, 1).map(|(name, claim)| (name, claim.source())).unzip();
+    if names.is_empty() || is_constrained_to_one_node(state, owner) || names.iter().any(|name| records.is_sticky_data(name, owner)) {
+        return None;
+    }
+    Some(format!(
+        "a task that changes its node starts without the data in {}: set the label {STICKY_LABEL}=true, or false to accept that",
+        sources.join(", ")
+    ))
+}
+
+fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
+    let constraints = spec.task_template.placement.as_ref().and_then(|placement| parse_constraints(&placement.constraints).ok());
+    constraints.is_some_and(|all| !all.is_empty() && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1)
+}
+
+/// Returns the sticky data that `spec` begins to write beside `other`.
+#[must_use]
+pub fn contested_sticky_data(state: &State, spec: &ServiceSpec, other: &Service) -> Option<String> {
+    let name = contested_data(state, spec, &other.current.spec).filter(|_| replicas(other) > 0 && other.job.is_none())?;
+    let records = VolumeRecords::new(state);
+    (records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec)).then_some(name)
+}
+
+/// Names the copies that the placements in `records` leave behind.
+pub(crate) fn departure_warnings(records: &VolumeRecords<'_>, service: &Service) -> Vec<String> {
+    let copies = records.drafts.values().flat_map(|volume| volume.homes().map(move |(node, copy)| (volume, node, copy)));
+    let warnings = copies.filter_map(|(volume, node, copy)| {
+        let stored = records.state.volumes().named(&volume.name)?.copies.get(&node)?;
+        let left = copy.left_by.as_ref().filter(|left| left.service == service.current.spec.name && copy.left_by != stored.left_by)?;
+        let (cause, advice) = explain_departure(volume, copy, left);
+        Some(format!("{cause}: afterwards {advice}"))
+    });
+    warnings.collect()
+}
+
+/// Warns of what the replacement of the outdated tasks does to their data. An anonymous volume in the spec is scratch space.
+pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Service) -> Vec<String> {
+    let state = records.state;
+    let spec = &service.current.spec;
+    if accepts_loss(spec) || service.job.is_some() || owner_of(state, service.id).is_none() {
+        return Vec::new();
+    }
+    let outdated = || state.tasks_of_service(service.id).filter(|task| is_live(task) && !is_up_to_date(state, task));
+    let mut warnings = Vec::new();
+    if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous) && outdated().any(|task| has_anonymous_data(state, task)) {
+        warnings.push(format!(
+            "the new tasks start without the data in a volume that the image declares: \
+             mount a named volume there, or list the path in the label {DISPOSABLE_LABEL}"
+        ));
+    }
+    if spec.update_config.as_ref().is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
+        && let Some(claim) = group_claims(state, service).find(|claim| claim.has_home() && claim.writes())
+        && (claim.has_single_writer(replicas(service)) || records.has_sticky_data(service))
+    {
+        warnings
+            .push(format!("the order start-first lets two tasks write {} during an update: a database needs stop-first", claim.source()));
+    }
+    warnings
+}
