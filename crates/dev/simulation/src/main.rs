@@ -11,6 +11,7 @@ mod bug;
 mod canary;
 mod checks;
 mod client;
+mod data;
 mod host;
 mod intruder;
 mod net;

@@ -19,6 +19,7 @@ use crate::{
     bug::Bug,
     checks,
     client::{Client, KEY_PREFIX, KEYS},
+    data,
     host::{
         agent::{self, PersistedState},
         disk::{Disk, GOOD_SYNC_MS},
@@ -125,6 +126,7 @@ pub(crate) struct World {
     /// The newest committed state that any manager has.
     pub(crate) newest: State,
     volumes: Arc<SimulatedVolumes>,
+    placements: data::PlacementTrace,
     events: Vec<String>,
 }
 
@@ -165,6 +167,7 @@ impl World {
             is_fault_free: false,
             newest: State::default(),
             volumes,
+            placements: data::PlacementTrace::default(),
             events: Vec::new(),
         }
     }
@@ -405,6 +408,9 @@ impl World {
             }
             host.agent_setup.engine.violation().map_or(Ok(()), Err)?;
         }
+        self.volumes.observe_sessions(&self.newest, |node| {
+            (0..NODES).find(|index| node_id(*index) == node).map_or(0, |index| self.hosts[index].generation.index)
+        });
         whole_stack::run_containers(self)?;
         self.oracle.violation().map_or(Ok(()), Err)
     }

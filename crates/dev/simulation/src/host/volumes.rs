@@ -1,15 +1,16 @@
-//! Writes and copies the volumes in the engines of all hosts.
+//! Writes, copies and prunes the volumes in the engines of all hosts.
 //!
 //! The content of a copy is the number of its last write. A writer that finds another number than the newest has missed a write.
 
 use super::engine::Engine;
 use futures_util::future::BoxFuture;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
 use swarm_manager::volumes::{CopyError, CopyOrder, VolumeCopier};
+use swarm_state::{CopyState, State};
 use swarm_types::{NodeId, TaskId};
 
 #[derive(Default)]
@@ -18,6 +19,10 @@ struct VolumeHistory {
     last_writes: BTreeMap<String, (NodeId, u64)>,
     /// The newest attempt that each node has installed. A world moves only one volume.
     installed: BTreeMap<NodeId, u64>,
+    /// The log index at which each attempt began.
+    start_indexes: BTreeMap<u64, u64>,
+    /// The attempts that have reached the agent of their target.
+    delivered: BTreeSet<u64>,
 }
 
 /// Unlike an agent, it copies a volume that is in use.
@@ -30,6 +35,12 @@ pub(crate) struct SimulatedVolumes {
 impl SimulatedVolumes {
     pub(crate) fn new(engines: BTreeMap<NodeId, Engine>) -> Self {
         Self { engines, history: Mutex::default() }
+    }
+
+    /// Returns the running containers that write the volume.
+    pub(crate) fn writers(&self, name: &str) -> Vec<(NodeId, TaskId)> {
+        let running = self.engines.iter().flat_map(|(node, engine)| engine.running().into_iter().map(|task| (*node, task)));
+        running.filter(|(node, task)| self.engines[node].executor().written_volumes(*task).iter().any(|own| own == name)).collect()
     }
 
     /// Fails unless the task finds all earlier writes.
@@ -48,6 +59,33 @@ impl SimulatedVolumes {
         let number = self.total_writes(name) + 1;
         self.engines[&node].executor().set_volume_writes(name, number);
         self.history().last_writes.insert(name.to_owned(), (node, number));
+    }
+
+    pub(crate) fn last_written_node(&self, name: &str) -> Option<NodeId> {
+        self.history().last_writes.get(name).map(|(node, _)| *node)
+    }
+
+    /// Prunes on the agent's socket. Fails if that removes a newest copy, except one that a failed move has left on its target.
+    pub(crate) fn prune(&self, node: NodeId, state: &State) -> Result<(), String> {
+        let history = self.history();
+        let is_target = state.volumes().active_moves().any(|moving| history.installed.get(&node) == Some(&moving.attempt));
+        let needed = Vec::from_iter(history.last_writes.iter().filter(|(name, (last_node, total))| {
+            let is_home = state.volumes().named(name).is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
+            self.read(name, node) == Some(*total) && (*last_node == node || is_home || is_target)
+        }));
+        let removed = self.engines[&node].executor().prune_volumes();
+        let lost = needed.into_iter().find(|(name, _)| removed.contains(name));
+        lost.map_or(Ok(()), |(name, _)| Err(format!("a prune on node {node} has removed the newest copy of volume {name}")))
+    }
+
+    /// A real copy needs the session of its target, which also delivers the claim. `assigned_index` returns how far a session has come.
+    pub(crate) fn observe_sessions(&self, state: &State, assigned_index: impl Fn(NodeId) -> u64) {
+        let mut history = self.history();
+        for moving in state.volumes().active_moves() {
+            if assigned_index(moving.target) >= *history.start_indexes.entry(moving.attempt).or_insert(moving.version.index) {
+                history.delivered.insert(moving.attempt);
+            }
+        }
     }
 
     /// The intruder's node has no engine.
@@ -81,6 +119,9 @@ impl VolumeCopier for SimulatedVolumes {
     fn final_copy<'a>(&'a self, order: &'a CopyOrder, _: &'a AtomicU64) -> BoxFuture<'a, Result<(), CopyError>> {
         let writes = self.read(&order.volume, order.source).unwrap_or_default();
         Box::pin(async move {
+            if !self.history().delivered.contains(&order.attempt) {
+                return Err(CopyError::Interrupted("the target has no session".to_owned()));
+            }
             transfer().await?;
             let mut history = self.history();
             if history.installed.get(&order.target) < Some(&order.attempt) {

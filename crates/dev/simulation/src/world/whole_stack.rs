@@ -1,11 +1,12 @@
 //! Uses all features together on one stack, while random faults strike and the operator drains nodes and changes their roles.
 //!
-//! The volume has one writer that finds all its writes, the singleton never runs twice, and the stack stays within its quota. After the
+//! The volumes follow the rules in `data.rs`, the singleton never runs twice, and the stack stays within its quota. After the
 //! faults, everything that has begun must end. A new feature gets a row in [`send_command`], and its rule in [`run_containers`].
 
 use super::{HEAL_TIMEOUT, NODES, World};
 use crate::{
     client::{self, call},
+    data::{DataWorld, STICKY_VOLUME, UNLABELLED, UNLABELLED_VOLUME, check_data},
     intruder,
     net::Connector,
     topology::{addr, node_id},
@@ -18,35 +19,39 @@ use std::{
 };
 use swarm_planner::{is_desired, is_up_to_date, rebalance_status, replicas};
 use swarm_state::{State, Task};
-use swarm_types::{Payload, STACK_LABEL, TaskState};
+use swarm_types::{Payload, STACK_LABEL, TaskState, volumes::STICKY_LABEL};
 
 pub(super) const SEEDS: Range<u64> = 6_000_000..7_000_000;
 const WEB: &str = "shop_web";
 const API: &str = "shop_api";
 const DATABASE: &str = "shop_db";
+const RENAMED_DATABASE: &str = "shop_store";
 const SINGLETON: &str = "shop_lock";
 const SIDECAR: &str = "shop_log";
 const JOB: &str = "shop_report";
-/// The stack starts with 9 replicas, and its scaling asks for up to 17.
-const REPLICAS_QUOTA: u64 = 13;
+/// The stack starts with 10 replicas, and its scaling asks for up to 18.
+const REPLICAS_QUOTA: u64 = 14;
 const FAULT_PHASES: usize = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
     let connector = client::connector(&world.net, "deployer");
     let has_ended = Arc::clone(&world.operator.heal);
+    let (start_tx, start_rx) = tokio::sync::oneshot::channel::<()>();
     world.clients.spawn(async move {
         let to = || addr(rand::random_range(0..NODES));
         while tokio::time::timeout(REQUEST_TIMEOUT, create_stack(&connector, &to())).await.ok().flatten().is_none() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        start_rx.await.expect("a failed world runs no client");
         while !has_ended.load(Ordering::Relaxed) {
             // Each command reads the state again, so a failure or a refusal needs no handling.
             drop(tokio::time::timeout(REQUEST_TIMEOUT, send_command(&connector, &to())).await);
             tokio::time::sleep(Duration::from_millis(rand::random_range(20..400))).await;
         }
     });
-    world.until(HEAL_TIMEOUT, "the stack was not created", |world| world.newest.service_named(JOB).is_some())?;
+    world.until(HEAL_TIMEOUT, "the stack has written no data", has_data)?;
+    start_tx.send(()).expect("the deployer waits");
     for _ in 0..FAULT_PHASES {
         let nano_cpus = [10_000_000, 2_000_000_000][world.rng.below(2)];
         world.hosts.iter().for_each(|host| host.agent_setup.task_nano_cpus.store(nano_cpus, Ordering::Relaxed));
@@ -62,26 +67,40 @@ pub(super) fn check_all_features(world: &mut World) -> Result<(), String> {
 }
 
 /// Lets the containers of the stack work for one tick, and checks its rules. Other worlds have no such stack.
-pub(super) fn run_containers(world: &World) -> Result<(), String> {
+pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
+    let Some(job) = world.newest.service_named(JOB).map(|job| job.id) else { return Ok(()) };
+    check_data(&DataWorld { newest: &world.newest, volumes: &world.volumes }, &mut world.placements)?;
+    // A volume is rarely without a container, so only frequent prunes find a gap.
+    let index = world.rng.below(NODES);
+    let host = &world.hosts[index];
+    // A simulated agent stores no claims, so it needs an assignment first.
+    if host.agent.is_up() && host.stalled_until <= world.now && host.generation.index > 0 {
+        world.volumes.prune(node_id(index), &world.newest)?;
+    }
     let state = &world.newest;
-    let Some(job) = state.service_named(JOB) else { return Ok(()) };
-    for (index, host) in world.hosts.iter().enumerate() {
+    for host in world.hosts.iter().filter(|_| world.now.subsec_millis() == 0) {
         for task in host.agent_setup.engine.running().into_iter().filter_map(|id| state.task(id)) {
-            if task.service_id == Some(job.id) && world.now.subsec_millis() == 0 {
+            if task.service_id == Some(job) {
                 host.agent_setup.engine.die(task.id, 0, String::new());
-            } else if tasks_of(state, DATABASE).any(|writer| writer.id == task.id) {
-                world.volumes.write("data", node_id(index), task.id)?;
             }
         }
     }
     let started = tasks_of(state, SINGLETON).filter(|task| task.desired_state == TaskState::Running && !task.status.state.is_terminal());
     // The sidecar has the count of its primary.
-    let services = [WEB, WEB, API, DATABASE, SINGLETON].into_iter().filter_map(|name| state.service_named(name));
+    let services =
+        [WEB, WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON].into_iter().filter_map(|name| state.service_named(name));
     match services.map(|service| replicas(service)).sum::<u64>() {
         _ if started.count() > 1 => Err("the singleton runs twice".to_owned()),
+        _ if state.service_named(DATABASE).or(state.service_named(RENAMED_DATABASE)).is_none() => Err("the database is gone".to_owned()),
         count @ REPLICAS_QUOTA.. => Err(format!("the stack has {count} replicas beside its job")),
         _ => Ok(()),
     }
+}
+
+/// Whether the sticky volume may lose its label, and both volumes have data to lose.
+fn has_data(world: &World) -> bool {
+    world.newest.volumes().named(STICKY_VOLUME).is_some_and(|volume| volume.sticky_service.is_some())
+        && [STICKY_VOLUME, UNLABELLED_VOLUME].into_iter().all(|name| world.volumes.last_written_node(name).is_some())
 }
 
 fn describe_open_work(state: &State) -> Option<String> {
@@ -89,7 +108,7 @@ fn describe_open_work(state: &State) -> Option<String> {
     if deployment.is_some() || rebalance_status(state).is_running() || state.volumes().active_moves().count() > 0 {
         return Some(format!("{deployment:?} {:?} {:?}", rebalance_status(state), state.volumes()));
     }
-    [WEB, API, DATABASE, SINGLETON, SIDECAR].into_iter().find_map(|name| {
+    [WEB, API, DATABASE, RENAMED_DATABASE, UNLABELLED, SINGLETON, SIDECAR].into_iter().find_map(|name| {
         let service = state.service_named(name)?;
         let count = replicas(state.primary_of(&service.current.spec).unwrap_or(service));
         let desired = Vec::from_iter(tasks_of(state, name).filter(|task| is_desired(task)));
@@ -115,11 +134,13 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
     post("/swarm/stacks/shop/update", json!({ "Quota": { "replicas": REPLICAS_QUOTA } })).await?;
     post("/secrets/create", json!({ "Name": "shop_key", "Labels": { STACK_LABEL: "shop" }, "Data": "AAAA" })).await?;
     let (200, secret) = call(connector, to, "GET", "/secrets/shop_key", None).await? else { return None };
+    let databases = format!("{DATABASE},{RENAMED_DATABASE}");
     for (name, count, mut labels) in [
         (WEB, 2, json!({ "swarm.canary": "1", "swarm.canary.auto": "2s" })),
         (SIDECAR, 1, json!({ "swarm.sidecar-of": WEB })),
-        (API, 2, json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": DATABASE })),
-        (DATABASE, 1, json!({ "swarm.volume.sticky": "true" })),
+        (API, 2, json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": databases })),
+        (DATABASE, 1, json!({ STICKY_LABEL: "true" })),
+        (UNLABELLED, 1, json!({})),
         (SINGLETON, 1, json!({})),
         (JOB, 1, json!({ "swarm.schedule": "*/5 * * * * *" })),
     ] {
@@ -138,24 +159,41 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
             spec["RollbackConfig"] = policy;
         }
         let container = &mut spec["TaskTemplate"]["ContainerSpec"];
-        match name {
-            DATABASE => container["Mounts"] = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]),
-            API | SINGLETON => {
-                container["Secrets"] = json!([{ "SecretID": secret["ID"], "SecretName": "shop_key", "File": { "Name": "key" } }])
-            }
-            _ => {}
+        if matches!(name, DATABASE | UNLABELLED) {
+            let volume = if name == DATABASE { STICKY_VOLUME } else { UNLABELLED_VOLUME };
+            container["Mounts"] = json!([{ "Type": "volume", "Source": volume, "Target": "/data" }]);
+        }
+        if matches!(name, API | SINGLETON | UNLABELLED) {
+            container["Secrets"] = json!([{ "SecretID": secret["ID"], "SecretName": "shop_key", "File": { "Name": "key" } }]);
         }
         post("/services/create", spec).await?;
     }
     Some(())
 }
 
+/// Returns a deployment of the whole stack in which the database has its other name.
+fn plan_rename(services: &[Value]) -> Value {
+    let specs = services.iter().map(|service| service["Spec"].clone()).filter(|spec| spec["Labels"][STACK_LABEL] == "shop");
+    let renamed = specs.map(|mut spec| {
+        match spec["Name"].as_str() {
+            Some(DATABASE) => spec["Name"] = json!(RENAMED_DATABASE),
+            Some(RENAMED_DATABASE) => spec["Name"] = json!(DATABASE),
+            _ => {}
+        }
+        json!({ "Spec": spec })
+    });
+    json!({ "Stack": { "Services": Vec::from_iter(renamed) }, "Prune": true, "Rollback": "stack" })
+}
+
 /// Sends one random command. Returns `None` if a response is missing.
 async fn send_command(connector: &Connector, to: &str) -> Option<()> {
     let get = async |path: String| call(connector, to, "GET", &path, None).await.filter(|(status, _)| *status == 200).map(|(_, body)| body);
-    let name = [WEB, API, DATABASE, SINGLETON][rand::random_range(0..4)];
-    let service = get(format!("/services/{name}")).await?;
-    let update = format!("/services/{name}/update?version={}", service["Version"]["Index"]);
+    let name = [WEB, API, DATABASE, UNLABELLED, SINGLETON][rand::random_range(0..5)];
+    let service = match get(format!("/services/{name}")).await {
+        None if name == DATABASE => get(format!("/services/{RENAMED_DATABASE}")).await?,
+        service => service?,
+    };
+    let update = format!("/services/{}/update?version={}", service["ID"].as_str()?, service["Version"]["Index"]);
     let mut spec = service["Spec"].clone();
     let mut changed = spec.clone();
     changed["TaskTemplate"]["ContainerSpec"]["Image"] = json!(format!("x:{}", rand::random::<u32>()));
@@ -166,6 +204,8 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             spec["Mode"]["Replicated"]["Replicas"] = json!(rand::random_range(1..5));
             (update, spec)
         }
+        2 | 3 if name == UNLABELLED => (update, changed),
+        2..=4 if name == DATABASE => ("/swarm/stacks/shop/deploy".to_owned(), plan_rename(get("/services".to_owned()).await?.as_array()?)),
         5 => (format!("/swarm/services/{WEB}/promote"), json!({})),
         6 => ("/swarm/stacks/shop/deploy".to_owned(), json!({ "Stack": { "Services": [{ "Spec": changed }] }, "Rollback": "stack" })),
         7 => ("/swarm/stacks/shop/rollback".to_owned(), json!({})),
@@ -174,8 +214,14 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             secret["Spec"]["Data"] = json!(Payload::from(rand::random::<[u8; 4]>().to_vec()));
             (format!("/secrets/shop_key/update?version={}", secret["Version"]["Index"]), secret["Spec"].take())
         }
-        9 => ("/swarm/volumes/data/move".to_owned(), json!({})),
-        10 if name == DATABASE => ("/swarm/volumes/data/cancel-move".to_owned(), json!({})),
+        8 if name == DATABASE => {
+            if spec["Labels"].as_object_mut()?.remove(STICKY_LABEL).is_none() {
+                spec["Labels"][STICKY_LABEL] = json!("true");
+            }
+            (update, spec)
+        }
+        9 => (format!("/swarm/volumes/{STICKY_VOLUME}/move"), json!({})),
+        10 if name == DATABASE => (format!("/swarm/volumes/{STICKY_VOLUME}/cancel-move"), json!({})),
         11 => (format!("/swarm/services/{JOB}/run"), json!({})),
         _ => ("/swarm/rebalance".to_owned(), json!({})),
     };
