@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds chaos upgrades acme containerd wireguard packages guests"
+all_parts="test seeds chaos data upgrades acme containerd wireguard packages guests"
 packed_programs=${SWARM_BIN_DIR:-}
 # The options of a partial run must not weaken this one.
 unset ONLY ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_UPGRADE_FROM SWARM_UPGRADE_TO
@@ -21,6 +21,11 @@ run_seeds() {
 run_chaos() {
 	sh scripts/chaos.sh "${MINUTES:-}"
 }
+
+run_data() (
+	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$(date +%s)}"
+	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
+)
 
 # During `make release`, HEAD is the new release. Tags may be missing in a clone.
 run_upgrades() {

@@ -2,6 +2,7 @@
 
 mod access;
 mod compatibility;
+mod data;
 mod deployments;
 mod faults;
 mod hosts;
@@ -31,6 +32,7 @@ fn list_scenarios() -> Vec<Scenario> {
         operations::examples::scenarios,
         one_host::image_sharing::scenarios,
         workloads::scenarios,
+        data::scenarios,
         hosts::adoption::scenarios,
         proxy::scenarios,
         access::scenarios,

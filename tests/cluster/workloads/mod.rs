@@ -5,7 +5,7 @@ mod placement;
 mod schedules;
 mod sidecars;
 mod sticky;
-mod volume_data;
+pub(crate) mod volume_data;
 
 use crate::deployments::set_up;
 use swarm_testkit::Cluster;

@@ -2,39 +2,47 @@
 
 use crate::deployments::{TestStack, expect_exit, kill_leader};
 use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use swarm_testkit::{BUSYBOX, Cluster, Output, Request, run_with_timeout};
 use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
 
-const POSTGRES: &str = "swarm-example/postgres:1";
-/// Prints the id of each row after its commit. A sequence would issue the id of a lost row again.
+pub(crate) const POSTGRES: &str = "swarm-example/postgres:1";
+pub(crate) const CREATE_TABLE: &str = "create table if not exists entries (id uuid primary key)";
+const DATABASE: &str = "ledger_db";
+/// Prints the id of each row after its commit. A sequence would issue the id of a lost row again. The timeouts end a connection to
+/// the address of a removed service.
 const WRITER: &str = "while sleep 0.2; do
-    while echo 'insert into entries values (gen_random_uuid()) returning id;'; do sleep 0.02; done | psql -qAt -h db
+    while echo 'insert into entries values (gen_random_uuid()) returning id;'; do sleep 0.02; done |
+        psql -qAt 'host=db tcp_user_timeout=3000 keepalives_idle=2 keepalives_interval=1'
 done";
+
+pub(crate) fn writer_service() -> Value {
+    json!({
+        "image": POSTGRES, "command": ["sh", "-c", WRITER], "stop_signal": "SIGKILL", "deploy": {"replicas": 2},
+        "environment": {"PGCONNECT_TIMEOUT": "2", "PGDATABASE": "postgres"},
+    })
+}
 
 pub(super) fn postgres_keeps_every_committed_row(cluster: &Cluster) -> Result<()> {
     load_image(cluster, "postgres")?;
     let stack = TestStack::new(cluster, "ledger")?;
     let services = json!({
         "db": {"image": POSTGRES, "volumes": ["data:/var/lib/postgresql"], "deploy": {"labels": {"swarm.volume.sticky": "true"}}},
-        "writer": {
-            "image": POSTGRES, "command": ["sh", "-c", WRITER], "stop_signal": "SIGKILL", "deploy": {"replicas": 2},
-            "environment": {"PGCONNECT_TIMEOUT": "2", "PGDATABASE": "postgres"},
-        },
+        "writer": writer_service(),
     });
     stack.deploy(&json!({"services": services, "volumes": {"data": {}}}).to_string(), "")?.ok()?;
-    let (first, _) = query(cluster, "create table if not exists entries (id uuid primary key)")?;
+    let (first, _) = query(cluster, DATABASE, CREATE_TABLE)?;
     let second = first % 3 + 1;
     let [first_name, second_name] = [first, second].map(|number| cluster.host(number).hostname());
-    expect_all_rows(cluster, first)?;
+    expect_all_rows(cluster, DATABASE, first)?;
 
     expect_exit(&stack.swarm(&format!("volume move ledger_data {second_name}"))?, 0, &["Moved ledger_data"])?;
-    expect_all_rows(cluster, second)?;
+    expect_all_rows(cluster, DATABASE, second)?;
     expect_copies(&stack, "ledger_data", &[&format!("{first_name}::kept copy"), &format!("{second_name}:ledger_db:")])?;
 
     // The slow link keeps the move back in its first pass. That pass sends only what the kept copy lacks.
-    query(cluster, "create table if not exists ballast as select gen_random_uuid() from generate_series(1, 200000)")?;
+    query(cluster, DATABASE, "create table if not exists ballast as select gen_random_uuid() from generate_series(1, 200000)")?;
     cluster.host(second).sh("tc qdisc add dev eth0 root tbf rate 4mbit burst 64kb latency 50ms")?.ok()?;
     let killed = kill_target_during_move(cluster, &stack, first);
     cluster.host(second).sh("tc qdisc del dev eth0 root")?.ok()?;
@@ -44,10 +52,10 @@ pub(super) fn postgres_keeps_every_committed_row(cluster: &Cluster) -> Result<()
     // The move continues, unless the agent was away for so long that its node went down. Neither outcome may lose a row.
     if let Some(error) = wait_for_moves(cluster)? {
         ensure!(error.ends_with("is down"), "the move failed: {error}");
-        expect_all_rows(cluster, second)?;
+        expect_all_rows(cluster, DATABASE, second)?;
         stack.swarm(&format!("volume move ledger_data {first_name}"))?.ok()?;
     }
-    expect_all_rows(cluster, first)?;
+    expect_all_rows(cluster, DATABASE, first)?;
 
     stack.swarm(&format!("volume rm --node {first_name} ledger_data"))?.fails_with("service ledger_db uses")?;
     stack.swarm(&format!("volume rm --node {second_name} ledger_data"))?.ok()?;
@@ -75,16 +83,16 @@ fn wait_for_moves(cluster: &Cluster) -> Result<Option<String>> {
 }
 
 /// Waits for the database. Returns its host and the rows.
-fn query(cluster: &Cluster, statement: &str) -> Result<(u8, BTreeSet<String>)> {
+pub(crate) fn query(cluster: &Cluster, database: &str, statement: &str) -> Result<(u8, BTreeSet<String>)> {
     cluster.until("the database", LONG_TIMEOUT, || {
-        let (host, id) = cluster.containers("ledger_db")?.pop().context("no container")?;
+        let (host, id) = cluster.containers(database)?.pop().context("no container")?;
         Ok((host, cluster.host(host).docker(&["exec", &id, "psql", "-qAtc", statement])?.lines()?.into_iter().collect()))
     })
 }
 
 /// Waits for further commits, and then compares the table with all that the writers have printed.
-fn expect_all_rows(cluster: &Cluster, expected_host: u8) -> Result<()> {
-    let (_, earlier) = query(cluster, "select id from entries")?;
+pub(crate) fn expect_all_rows(cluster: &Cluster, database: &str, expected_host: u8) -> Result<()> {
+    let (_, earlier) = query(cluster, database, "select id from entries")?;
     let committed = cluster.until("further commits", LONG_TIMEOUT, || {
         let mut ids = BTreeSet::new();
         for (host, id) in cluster.containers("ledger_writer")? {
@@ -93,7 +101,7 @@ fn expect_all_rows(cluster: &Cluster, expected_host: u8) -> Result<()> {
         ensure!(ids.difference(&earlier).count() >= 10, "{} commits", ids.len());
         Ok(ids)
     })?;
-    let (host, rows) = query(cluster, "select id from entries")?;
+    let (host, rows) = query(cluster, database, "select id from entries")?;
     ensure!(host == expected_host, "the database runs on host {host}");
     ensure!(rows.is_superset(&committed), "{} of {} rows are lost", committed.difference(&rows).count(), committed.len());
     Ok(())
