@@ -20,7 +20,7 @@ pub(super) fn an_idle_schedule_keeps_its_volume(cluster: &Cluster) -> Result<()>
 }
 
 pub(super) fn a_loss_stays_until_it_is_forgotten(cluster: &Cluster) -> Result<()> {
-    const CAUSE: &str = "volume pruned_data no longer exists on node h2";
+    const CAUSE: &str = "pruned_data no longer exists on node h2";
     const ADVICE: &str = "volume forget --node h2 pruned_data";
     let (stack, old) = deploy_database(cluster, "pruned", &sticky_service())?;
     while_drained(cluster, 2, "", |_| {
@@ -35,7 +35,7 @@ pub(super) fn a_loss_stays_until_it_is_forgotten(cluster: &Cluster) -> Result<()
     create(cluster, &format!("--name probe --constraint node.hostname==h2 --stop-signal KILL {SLEEP}"))?;
     wait_for_container(cluster, "probe")?;
     remove(cluster, &["probe"])?;
-    let reason = format!("{CAUSE}: restore it with `swarm volume import`, or start empty with `swarm {ADVICE}`");
+    let reason = format!("volume {CAUSE}: restore it with `swarm volume import`, or start empty with `swarm {ADVICE}`");
     wait_for_pending(cluster, "pruned_db", 1, &reason)?;
 
     cluster.host(2).docker(&["volume", "rm", "pruned_data"])?.ok()?;

@@ -146,7 +146,8 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
     ] {
         labels[STACK_LABEL] = json!("shop");
         let template = json!({
-            "ContainerSpec": { "Image": "x" },
+            // A deployment would add a missing tag, and so update the sidecar.
+            "ContainerSpec": { "Image": "x:0" },
             "RestartPolicy": { "Condition": "any", "Delay": 100_000_000 },
             // The intruder's node may be ready, but it has no agent.
             "Placement": { "Constraints": [format!("node.id!={}", node_id(intruder::HOST_INDEX))] },
