@@ -1846,7 +1846,7 @@ paths:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/VolumeMoveStatus'
+                $ref: '#/components/schemas/StartedVolumeMove'
           description: Success.
         default:
           $ref: '#/components/responses/Error'
@@ -2568,15 +2568,44 @@ components:
           minimum: 0
           type: integer
         Warnings:
-          description: The data that the tasks of all pages leave behind. The managers do not know the anonymous volumes that an image declares.
+          description: Covers the tasks of all pages.
           items:
-            type: string
+            $ref: '#/components/schemas/DrainWarning'
           type: array
       required:
       - Total
       - Rows
       - Warnings
       type: object
+    DrainWarning:
+      description: Something that a drain leaves on its node or deletes.
+      properties:
+        Kind:
+          $ref: '#/components/schemas/DrainWarningKind'
+        Name:
+          description: The name of a volume, or the path of a bind. Empty for the other kinds.
+          type: string
+        Tasks:
+          description: The rows of the preview that it concerns.
+          items:
+            type: string
+          type: array
+        Text:
+          description: Every client shows this sentence.
+          type: string
+      required:
+      - Kind
+      - Name
+      - Tasks
+      - Text
+      type: object
+    DrainWarningKind:
+      enum:
+      - volume
+      - bind
+      - anonymous-volume
+      - containers
+      type: string
     EventRow:
       properties:
         Action:
@@ -4619,6 +4648,61 @@ components:
       required:
       - Number
       type: object
+    StartedVolumeMove:
+      properties:
+        CopiedBytes:
+          description: Counts from zero again after an election.
+          minimum: 0
+          type: integer
+        Error:
+          type: string
+        ID:
+          type: string
+        Phase:
+          enum:
+          - copying
+          - preparing
+          - stopping
+          - finishing
+          - cancelling
+          - completed
+          - failed
+          type: string
+        Source:
+          description: A host name.
+          type: string
+        StartedAt:
+          format: date-time
+          type: string
+        Target:
+          description: A host name.
+          type: string
+        Uses:
+          description: The slots that have the volumes on the source or on the target.
+          items:
+            $ref: '#/components/schemas/VolumeUse'
+          type: array
+        Volumes:
+          items:
+            type: string
+          type: array
+        Warnings:
+          description: Names the binds that stay behind, and the volumes that get the present files of the target.
+          items:
+            type: string
+          type: array
+      required:
+      - ID
+      - Volumes
+      - Source
+      - Target
+      - Phase
+      - Error
+      - CopiedBytes
+      - StartedAt
+      - Uses
+      - Warnings
+      type: object
     Summaries:
       description: Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the default. A filter takes a name or an id.
       properties:
@@ -4653,7 +4737,7 @@ components:
           type: object
         drain:
           $ref: '#/components/schemas/DrainPreview'
-          description: What a drain of `node` would do now. Needs the right `cluster`.
+          description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers.
         events:
           description: Newest first.
           properties:
@@ -5176,7 +5260,7 @@ components:
           - integer
           - 'null'
         State:
-          description: Empty, `moving`, `incomplete`, `missing`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
+          description: Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable` or `kept copy`. A kept copy may also be missing or unreachable.
           type: string
       required:
       - Name
@@ -5283,6 +5367,9 @@ components:
           - moving
           - kept copy
           - unreachable
+          - lost
+          - outdated
+          - left behind
           - null
           type:
           - string
@@ -5310,7 +5397,7 @@ components:
       - State
       type: object
     VolumeUse:
-      description: The data of one slot in one local volume.
+      description: The data of one slot in one local volume or writable bind.
       properties:
         Node:
           description: A host name.
@@ -5325,6 +5412,7 @@ components:
           description: Whether the slot waits for that node. Otherwise it may start elsewhere, without its data.
           type: boolean
         Volume:
+          description: A name, or the path of a bind.
           type: string
       required:
       - Volume

@@ -32,6 +32,7 @@
     if (list) sizes = new Map(list.Volumes.map(({ NodeID, Name, Size }) => [NodeID + Name, Size === null ? "" : bytes(Size)]));
     isMeasuring = false;
   }
+  const isPath = (name: string) => name.startsWith("/");
 </script>
 
 <Heading title="Volumes" text="A local volume stays on its node until you move it. The same name on two nodes is two volumes.">
@@ -43,7 +44,6 @@
   </p>{/if}
 <Table {source} {columns} noun="volumes" hint="A node creates a volume when a task first mounts it.">
   {#snippet row(volume)}
-    {@const isPath = volume.Name.startsWith("/")}
     <tr>
       <td
         ><strong>{volume.Name}</strong>
@@ -55,12 +55,12 @@
       <td><UsedBy services={volume.UsedBy} /></td>
       {#if isAdmin}
         <td class="actions">
-          {#if !isPath && (volume.State === "current" || volume.State === "left behind")}
+          {#if !isPath(volume.Name) && (volume.State === "current" || volume.State === "left behind")}
             <button class="button" onclick={() => openAction(moveVolume(volume))}>Move</button>
-          {:else if !isPath && volume.State === "kept copy"}
+          {:else if !isPath(volume.Name) && volume.State === "kept copy"}
             <button class="button bad" onclick={() => openAction(removeKeptCopy(volume))}>Remove</button>
           {/if}
-          {#if isPath || ["unreachable", "lost", "left behind"].includes(volume.State ?? "")}
+          {#if isPath(volume.Name) || ["unreachable", "lost", "left behind"].includes(volume.State ?? "")}
             <button class="button bad" onclick={() => openAction(forgetVolume(volume))}>Forget</button>
           {/if}
         </td>
