@@ -109,6 +109,7 @@ pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()
     ensure!(cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3), "a task runs without the newest data");
     // The former node of host 1 does not return.
     cluster.wait_ready(1, 2)?;
+    stack.swarm("volume adopt saved_data h1")?.fails_with("is not on node h1")?;
     stack.swarm("volume adopt saved_data h3")?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "saved_db", &moved)?, 3, "first\nsecond")
 }

@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_types::ApiVersion;
-use swarm_volumes::{LABEL_DESTINATION, measure_volume};
+use swarm_volumes::{LABEL_DESTINATION, measure_volume, replaced_volume_origin};
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,
@@ -123,9 +123,10 @@ impl VolumeGuard {
         self.protected_rx.borrow().clone()
     }
 
-    /// A staging volume has the protection of the volume that its data is for.
+    /// A staging volume has the protection of the volume that its data is for, and so have the files that a move has set aside.
     fn protects(&self, volume: &Value) -> bool {
-        let mut names = [&volume["Name"], &volume["Labels"][LABEL_DESTINATION]].into_iter().filter_map(Value::as_str);
+        let name = volume["Name"].as_str();
+        let mut names = [name, name.and_then(replaced_volume_origin), volume["Labels"][LABEL_DESTINATION].as_str()].into_iter().flatten();
         self.protected_rx.borrow().as_ref().is_none_or(|protected| names.any(|name| protected.contains(name)))
     }
 }
@@ -152,6 +153,7 @@ mod tests {
         let guard = VolumeGuard::new(watch::channel(Some(BTreeSet::from(["data".to_owned()]))).1, String::new());
         let volumes = [
             json!({"Name": "data", "Driver": "local"}),
+            json!({"Name": "data.replaced.7", "Driver": "local"}),
             json!({"Name": "incoming", "Driver": "local", "Labels": {LABEL_DESTINATION: "data"}}),
             json!({"Name": "named", "Driver": "local", "Labels": {"a": "1"}, "Options": {}}),
             json!({"Name": "anonymous", "Driver": "local", "Labels": {LABEL_ANONYMOUS: ""}}),

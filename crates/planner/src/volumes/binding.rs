@@ -2,7 +2,7 @@
 
 use super::{
     mounts::{accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims, written},
-    records::{COPIES_MAX, HomeRank, VolumeRecords, is_of_stack},
+    records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
 };
 use crate::{
     predicates::{is_desired, is_ready, may_become_ready},
@@ -225,7 +225,7 @@ impl SlotRequest<'_, '_> {
         let name = &volumes.iter().find(|volume| self.has_sibling(volume, node))?.name;
         Some(format!(
             "volume {name} has another replica as its writer {place} \
-             add {{{{.Task.Slot}}}} to its name, or list its target in the label {SHARED_LABEL}"
+             lower the replicas, or allow several writers with the label {SHARED_LABEL}"
         ))
     }
 
@@ -297,6 +297,10 @@ impl SlotRequest<'_, '_> {
             return Ok(Some(*node));
         }
         copies.retain(|(node, copy)| !self.is_of_other_slot(*node, copy));
+        let inherits = |(_, copy): &(NodeId, &VolumeCopy)| lasting_slot(self.task).is_some_and(|slot| is_inherited(state, copy, slot));
+        if copies.iter().any(inherits) {
+            copies.retain(inherits);
+        }
         let Some(&(first, _)) = copies.first() else {
             let is_full = volume.copies.len() >= COPIES_MAX;
             return if is_full {

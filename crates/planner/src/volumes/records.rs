@@ -15,7 +15,7 @@ use std::{
 };
 use swarm_state::{Change, CopyState, Departure, Node, Object, Service, State, Task, Volume, VolumeCopy, VolumeMove};
 use swarm_types::{
-    NodeId, NodeState, ServiceSpec, TaskState, Timestamp,
+    NodeId, ServiceSpec, TaskState, Timestamp,
     access::stack_of,
     claims::{CopyCondition, is_bind_path},
     volumes::{MovePhase, sticky_label},
@@ -37,7 +37,9 @@ pub(super) enum HomeRank {
     Planned,
     /// Another service writes it. Only a job or a reader seeks it.
     OfWriter,
-    /// A job, a reader or a removed service has used it.
+    /// The same slot of a removed service has used it.
+    Inherited,
+    /// A job, a reader or another slot of a removed service has used it.
     LastUsed,
     Unused,
 }
@@ -120,9 +122,7 @@ impl<'a> VolumeRecords<'a> {
                 Some(_) if copy.is_left_by(&owner.name, slot) => Some(HomeRank::Former),
                 Some(slot) if is_listed => copy.has_slot(&owner.name, slot).then_some(HomeRank::Planned),
                 _ if !is_of_stack(volume, copy.slots.keys(), owner) => None,
-                Some(slot) if copy.slots.iter().any(|(service, slots)| slots.contains(&slot) && is_removed(service)) => {
-                    Some(HomeRank::LastUsed)
-                }
+                Some(slot) if is_inherited(self.state, copy, slot) => Some(HomeRank::Inherited),
                 Some(_) if copy.slots.is_empty() && copy.left_by.as_ref().is_some_and(|left| !is_removed(&left.service)) => None,
                 _ if has_writer() => (!is_writer).then_some(HomeRank::OfWriter),
                 _ => Some(if copy.slots.is_empty() { HomeRank::Unused } else { HomeRank::LastUsed }),
@@ -183,13 +183,7 @@ impl<'a> VolumeRecords<'a> {
             return false;
         };
         let is_rejected = |task: &Arc<Task>| task.status.state == TaskState::Rejected && !is_end_unconfirmed(task);
-        // A task that is not sticky leaves a silent node, where it may have started.
-        let may_run_unseen = || {
-            let owner = task.service_id.and_then(|id| owner_of(self.state, id)).filter(|_| is_on_node(task));
-            self.state.node(node).is_some_and(|node| node.api.status.state == NodeState::Down)
-                && owner.is_some_and(|it| !self.has_sticky_data(it))
-        };
-        if has_used(task, copy) || may_run_unseen() {
+        if has_used(task, copy) {
             self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
         } else if let Some(spec) = self.state.spec(task.spec).filter(|spec| copy.has_slot(&spec.service_name, task.slot))
             && of_slot.iter().filter(|task| task.node_id == Some(node)).all(is_rejected)
@@ -225,6 +219,9 @@ impl<'a> VolumeRecords<'a> {
         if self.get(name).is_some_and(|volume| !self.should_record(volume, owner, slot, node)) || awaits_volumes(state, task) {
             return false;
         }
+        if let Some(unreported) = self.find_unreported_start(name, spec, task) {
+            self.edit(name).copies.entry(unreported).and_modify(|copy| copy.state = CopyState::InUse);
+        }
         let left = self.get(name).and_then(|volume| self.find_left_copy(volume, spec, task, node.id()));
         let volume = self.edit(name);
         if volume.stack.is_empty() && (!is_bind_path(name) || volume.copies.is_empty()) {
@@ -255,6 +252,15 @@ impl<'a> VolumeRecords<'a> {
         true
     }
 
+    /// Returns the node of the slot's planned copy if a task may have started there. That node reports a copy that is missing or empty.
+    fn find_unreported_start(&self, name: &str, owner: &ServiceSpec, task: &Task) -> Option<NodeId> {
+        let is_own = |copy: &VolumeCopy| copy.state == CopyState::Planned && copy.has_slot(&owner.name, task.slot);
+        let (node, _) = self.get(name)?.current_copies().find(|(_, copy)| is_own(copy))?;
+        let mut tasks = self.state.tasks_of_node(node).filter(|it| (it.service_id, it.slot) == (task.service_id, task.slot));
+        let is_new = task.status.state <= TaskState::Assigned && !self.is_sticky_data(name, owner);
+        (is_new && tasks.any(|it| is_on_node(it) && it.desired_state >= TaskState::Running)).then_some(node)
+    }
+
     /// Returns the copy that the task leaves behind if it starts on `node`. A task that is older than its record leaves only its own.
     fn find_left_copy(&self, volume: &Volume, owner: &ServiceSpec, task: &Task, node: NodeId) -> Option<NodeId> {
         let homes = self.likely_homes(volume, owner, task);
@@ -282,6 +288,11 @@ impl<'a> VolumeRecords<'a> {
             }
         }
     }
+}
+
+/// Whether a removed service had the copy in this slot, as before a rename.
+pub(super) fn is_inherited(state: &State, copy: &VolumeCopy, slot: u64) -> bool {
+    copy.slots.iter().any(|(service, slots)| slots.contains(&slot) && state.service_named(service).is_none())
 }
 
 /// Whether `owner` may take over the data of these services, which may be removed. Many stacks bind a path such as `/var/log`.

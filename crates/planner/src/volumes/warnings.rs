@@ -2,7 +2,7 @@
 
 use super::{
     conditions::explain_departure,
-    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, owner_of, resolve_name, spec_claims},
+    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, resolve_name, spec_claims},
     records::VolumeRecords,
     writers::contested_data,
 };
@@ -11,6 +11,7 @@ use crate::{
     service_status::replicas,
     specs::{constraint::parse_constraints, spec_diff::is_up_to_date},
 };
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec, UpdateOrder,
@@ -90,10 +91,15 @@ pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Servic
         return Vec::new();
     }
     let outdated = || state.tasks_of_service(service.id).filter(|task| is_live(task) && !is_up_to_date(state, task));
-    let mut warnings = Vec::new();
+    let dropped = outdated().filter_map(|task| Some((task, task.node_id?))).flat_map(|(task, node)| {
+        let [old, new] = [task.spec, service.current.template].map(|spec| own_data(state, spec, task.slot).collect::<BTreeSet<_>>());
+        (&old - &new).into_iter().filter(|name| records.users.of(name).is_empty()).map(move |name| (name, state.hostname(node)))
+    });
+    let describe = |(name, host)| format!("the new tasks no longer mount {name}, whose data stays on node {host}");
+    let mut warnings = Vec::from_iter(BTreeMap::from_iter(BTreeSet::from_iter(dropped)).into_iter().map(describe));
     if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous) && outdated().any(|task| has_anonymous_data(state, task)) {
         warnings.push(format!(
-            "the new tasks start without the data in a volume that the image declares: \
+            "the new tasks start without the data in an anonymous volume: \
              mount a named volume there, or list the path in the label {DISPOSABLE_LABEL}"
         ));
     }

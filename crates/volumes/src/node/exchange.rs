@@ -17,6 +17,12 @@ pub fn replaced_volume_name(volume: &str, attempt: u64) -> String {
     format!("{volume}.replaced.{attempt}")
 }
 
+/// The inverse of [`replaced_volume_name`].
+#[must_use]
+pub fn replaced_volume_origin(name: &str) -> Option<&str> {
+    name.rsplit_once(".replaced.").map(|(volume, _)| volume)
+}
+
 /// Returns the attempt of the volume's last move, if it has begun an exchange that no abort has undone.
 pub fn last_exchange_attempt(mountpoint: &Path) -> Result<Option<u64>> {
     let receipt = Receipt::read(&EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() })?;

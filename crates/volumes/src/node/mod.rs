@@ -9,7 +9,7 @@ mod receipt;
 mod staging;
 
 pub use engine::{Container, Engine, EngineVolume};
-pub use exchange::{last_exchange_attempt, replaced_volume_name};
+pub use exchange::{last_exchange_attempt, replaced_volume_name, replaced_volume_origin};
 pub use identity::{CopyMarker, VolumeDirectory};
 pub use list::measure_volume;
 pub use receipt::last_sent_attempt;

@@ -102,7 +102,8 @@ fn check_destination(engine: &dyn Engine, pass: &Pass, labels: &Labels) -> Resul
             _ => Ok(Destination::Used(volume)),
         };
     }
-    let occupied = |reason| Err(refused(format!("{reason}; export it if you need it, and remove it with \"swarm volume rm --node\"")));
+    let occupied =
+        |reason| Err(refused(format!("{reason}; export it if you need it, and remove it with \"swarm volume rm --node NODE {name}\"")));
     // The engine cannot change labels, and they decide which stack may mount the volume.
     if volume.labels() != *labels {
         return occupied(format!("another volume {name} exists, with other labels"));

@@ -15,8 +15,8 @@ pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<
 
 /// Adds one line to `warning` for each consequence of the changes.
 pub(super) fn add_data_warnings(warning: Option<String>, state: &State, id: ServiceId, changes: &[Change]) -> Option<String> {
-    let mut written = changes.iter().filter_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
-    let has_home = written.any(|service| group_claims(state, service).any(DataClaim::has_home));
+    let written = changes.iter().filter_map(|change| if let Change::Put { object, .. } = change { object.as_service() } else { None });
+    let has_home = written.chain(state.service(id)).any(|service| group_claims(state, service).any(DataClaim::has_home));
     if !has_home && !state.tasks_of_service(id).any(|task| has_anonymous_data(state, task)) {
         return warning;
     }

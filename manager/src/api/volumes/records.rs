@@ -1,13 +1,16 @@
 //! Handles the endpoints that move volumes and correct their records.
 
+use super::streams;
 use crate::api::{
     ApiError, Context,
-    commit::{WritePlan, commit},
+    commit::{WritePlan, commit, linearizable_state},
     request::ApiRequest,
     resolve,
     status::{ApiResult, empty, json},
 };
+use crate::node_streams::volumes::{list_volumes, name_filters};
 use http::StatusCode;
+use std::time::Duration;
 use swarm_access::View;
 use swarm_planner::{VolumeError, adopt_slot_volume, adopt_volume, cancel_move, forget_volume, move_status, start_move, volume_uses};
 use swarm_state::{Node, State, VolumeMove};
@@ -16,6 +19,10 @@ use swarm_types::{
     volumes::{StartedVolumeMove, VolumeUse},
 };
 use swarm_volumes::replaced_volume_name;
+use tokio::time::timeout;
+
+/// Leaves the write enough of the time of its request.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(in crate::api) fn list_uses(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let state = &view.state;
@@ -82,6 +89,7 @@ pub(in crate::api) async fn forget(context: &Context, request: &ApiRequest) -> A
 }
 
 pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {
+    require_volume_on_node(context, request).await?;
     let plan_write = |view: &View| {
         let node = optional_node(view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?;
         let changes = match request.query.get("slot") {
@@ -95,6 +103,21 @@ pub(in crate::api) async fn adopt(context: &Context, request: &ApiRequest) -> Ap
     };
     commit(context, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
+}
+
+/// A wrong node would turn the real data into a kept copy. The operator decides for a node that cannot be asked.
+async fn require_volume_on_node(context: &Context, request: &ApiRequest) -> ApiResult<()> {
+    let name = &request.target;
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    let node = optional_node(&view, request.query.get("node"))?.ok_or(VolumeError::NoNode)?.id();
+    if !is_bind_path(name)
+        && let Ok(streams) = streams(context)
+        && let Ok(Ok(volumes)) = timeout(NODE_TIMEOUT, list_volumes(streams, node, &name_filters(std::slice::from_ref(name)), false)).await
+        && volumes.iter().all(|volume| volume.name != *name)
+    {
+        return Err(VolumeError::NotOnNode { volume: name.clone(), node: view.state.hostname(node) }.into());
+    }
+    Ok(())
 }
 
 fn parse_slot(text: &str) -> Option<(&str, u64)> {

@@ -305,3 +305,27 @@ fn a_job_ignores_the_copy_of_a_removed_replica() {
     world.add_service("dump", job(), mount("data"));
     assert_eq!(location(&mut world, "dump.1"), "n1");
 }
+
+#[test]
+fn a_rename_ignores_the_copies_of_removed_replicas() {
+    for name in ["other", STICKY_LABEL] {
+        let spec = || both(mount("data"), label(name, "true"));
+        let mut world = searched(World::with_nodes(3).service_with("db", 3, spec()), &["n2"]);
+        world.scale("db", 1);
+        world.settle();
+        world.remove("db");
+        assert_eq!(location(&mut world.service_with("store", 1, spec()), "store.1"), "n2");
+    }
+}
+
+#[test]
+fn an_update_names_a_dropped_mount_and_a_first_start_that_it_interrupts() {
+    let mut world = World::with_nodes(2).service_with("db", 1, bind("/srv"));
+    world.step();
+    world.update("db", constrain(&["node.hostname==n2"]));
+    world.settle();
+    assert_eq!(problems(&world).len(), 1);
+    world.update("db", |spec| spec.task_template.container_spec.get_or_insert_default().mounts.clear());
+    let forecast = preview_placement(&world.state, &[world.get("db").id]);
+    assert_eq!(forecast.data_warnings[0].1, "the new tasks no longer mount /srv, whose data stays on node n2");
+}
