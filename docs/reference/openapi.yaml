@@ -2605,6 +2605,7 @@ components:
       - bind
       - anonymous-volume
       - containers
+      - task
       type: string
     EventRow:
       properties:

@@ -4,7 +4,7 @@ use crate::{NaturalOrder, Page, Parameters, SummaryError, tasks::task_name};
 use serde::Serialize;
 use swarm_access::{View, resolve};
 use swarm_health::node_name;
-use swarm_planner::{DrainOutcome, has_anonymous_data, preview_drain, volume_uses};
+use swarm_planner::{DrainOutcome, has_anonymous_data, is_up_to_date, preview_drain, volume_uses};
 use swarm_state::{State, Task};
 use swarm_types::{
     NodeId, ServiceSpec,
@@ -54,7 +54,8 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     let node = resolve::node(view, parameters.require("node")?)?;
     let moves: Vec<_> =
         preview_drain(state, node.id()).into_iter().map(|(task, outcome)| (task_name(state, task), task, outcome)).collect();
-    let warnings = describe_data(state, node.id(), &moves);
+    let mut warnings = describe_data(state, node.id(), &moves);
+    warnings.extend(moves.iter().filter_map(|row| describe_outage(state, row)));
     let matching = moves.iter().filter(|(name, task, _)| parameters.matches(name, task.id.as_str()));
     let page = parameters
         .sorted_page(matching, |&(name, task, outcome)| (!matches!(outcome, DrainOutcome::Waits(_)), NaturalOrder(name), task.id));
@@ -68,6 +69,19 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
         DrainMove { task: name.clone(), outcome, detail: detail.to_owned() }
     });
     Ok(DrainPreview { page, warnings })
+}
+
+/// Names a replica that may not run again, although another node could take it.
+fn describe_outage(state: &State, (name, task, outcome): &(String, &Task, DrainOutcome)) -> Option<DrainWarning> {
+    let service = state.service(task.service_id?)?;
+    let text = match outcome {
+        DrainOutcome::Stops if task.slot > 0 => format!("{name} stops, and its restart policy allows no new task"),
+        DrainOutcome::Moves(_) if service.is_paused() && service.canary.is_none() && !is_up_to_date(state, task) => {
+            format!("{name} gets the spec whose update has failed: run `swarm service rollback {}`", service.current.spec.name)
+        }
+        _ => return None,
+    };
+    Some(DrainWarning { kind: DrainWarningKind::Task, name: String::new(), tasks: vec![name.clone()], text })
 }
 
 fn describe_data(state: &State, node: NodeId, moves: &[(String, &Task, DrainOutcome)]) -> Vec<DrainWarning> {

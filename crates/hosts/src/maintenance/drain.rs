@@ -77,7 +77,9 @@ impl DrainEffects {
             }
             DrainWarningKind::Bind if is_moved => "keep it here with `swarm service update --sticky-volumes`, or use --leave-data",
             DrainWarningKind::AnonymousVolume => "save the files, and use --leave-data",
-            DrainWarningKind::Volume | DrainWarningKind::Bind | DrainWarningKind::Containers => return self.notes.push(text.clone()),
+            DrainWarningKind::Volume | DrainWarningKind::Bind | DrainWarningKind::Containers | DrainWarningKind::Task => {
+                return self.notes.push(text.clone());
+            }
         };
         self.add(text.clone(), policy.leave_data, advice);
     }

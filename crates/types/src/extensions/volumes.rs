@@ -113,6 +113,7 @@ pub enum DrainWarningKind {
     Bind,
     AnonymousVolume,
     Containers,
+    Task,
 }
 
 /// The data of one slot in one local volume or writable bind.

@@ -1,6 +1,6 @@
 //! Admits an update and discards it, to learn what it changes.
 
-use super::admission::UpdateService;
+use super::{admission::UpdateService, data_warnings::describe_forecast};
 use crate::api::{
     Context,
     admission::{StatelessSteps as _, plan_write},
@@ -13,6 +13,7 @@ use crate::api::{
 use http::StatusCode;
 use swarm_access::View;
 use swarm_deploy::plan_update;
+use swarm_planner::preview_placement;
 
 pub(in crate::api) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;
@@ -23,6 +24,9 @@ pub(in crate::api) fn plan(context: &Context, request: &ApiRequest, view: &View)
     staging.add(write.guards, write.changes)?;
     let (id, warning) = write.output;
     let mut plan = plan_update(&view.state, staging.view(), id);
+    // Admission has the forecast only for a service with local data.
+    let forecast = describe_forecast(preview_placement(staging.state(), &[id])).map(|(_, line)| line);
+    plan.warnings.extend(forecast.filter(|line| warning.as_ref().is_none_or(|known| !known.contains(line))));
     plan.warnings.extend(warning);
     json(StatusCode::OK, &plan)
 }
