@@ -14,7 +14,7 @@ use tokio::{
         Receiver,
         error::{RecvError, TryRecvError},
     },
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 /// An idle controller still runs this often, which bounds the effect of a step of the wall clock.
@@ -110,20 +110,20 @@ async fn run_term<C: Controller>(mut term: LeaderTerm, failures: &ControllerFail
             }
         };
         let deadline = Instant::now() + timeout;
-        if !pause.is_zero() {
-            sleep(pause).await;
-        }
-        if wait_for_work(&mut controller, &term.store, &mut commits_rx, deadline).await.is_none() {
+        if wait_for_work(&mut controller, &term.store, &mut commits_rx, Instant::now() + pause, deadline).await.is_none() {
             return;
         }
     }
 }
 
 /// Passes all queued entries to the controller, so that one pass handles them. Returns `None` if the store has stopped.
+///
+/// It also reads during the pause, because each queued entry keeps a state in memory.
 async fn wait_for_work(
     controller: &mut impl Controller,
     store: &Store,
     commits_rx: &mut Receiver<Arc<Committed>>,
+    pause_end: Instant,
     deadline: Instant,
 ) -> Option<()> {
     let mut is_due = false;
@@ -132,6 +132,10 @@ async fn wait_for_work(
             Ok(commit) => Ok(commit),
             Err(TryRecvError::Lagged(missed)) => Err(RecvError::Lagged(missed)),
             Err(TryRecvError::Closed) => return None,
+            Err(TryRecvError::Empty) if Instant::now() < pause_end => match timeout_at(pause_end, commits_rx.recv()).await {
+                Ok(received) => received,
+                Err(_) => continue,
+            },
             Err(TryRecvError::Empty) if is_due => return Some(()),
             // All branches are cancel-safe.
             Err(TryRecvError::Empty) => tokio::select! {
@@ -162,6 +166,7 @@ mod tests {
     use swarm_state::{Batch, Change, Key, Object, State, Successor};
     use swarm_types::{Actor, ClusterId, NodeId, RemoteManager};
     use tokio::sync::watch;
+    use tokio::time::sleep;
 
     const SECOND: Duration = Duration::from_secs(1);
 
