@@ -96,6 +96,7 @@ pub(super) fn a_drain_names_a_standalone_container(cluster: &Cluster) -> Result<
 pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()> {
     const CAUSE: &str = "volume saved_data was moved from node h2 after the backup of the swarm";
     let (stack, old) = deploy_database(cluster, "saved", &idle_service())?;
+    stack.swarm("volume adopt saved_data h1")?.fails_with("is not on node h1")?;
     stack.write("passphrase", "right")?;
     stack.swarm("backup --passphrase-file passphrase swarm.backup")?.ok()?;
     stack.swarm("volume move saved_data h3")?.ok()?;
@@ -107,9 +108,6 @@ pub(super) fn a_restore_avoids_the_outdated_copy(cluster: &Cluster) -> Result<()
     let reason = format!("{CAUSE}: name the node with the current data in `swarm volume adopt saved_data NODE`");
     wait_for_pending(cluster, "saved_db", 1, &reason)?;
     ensure!(cluster.containers("saved_db")?.iter().all(|(host, _)| *host == 3), "a task runs without the newest data");
-    // The former node of host 1 does not return.
-    cluster.wait_ready(1, 2)?;
-    stack.swarm("volume adopt saved_data h1")?.fails_with("is not on node h1")?;
     stack.swarm("volume adopt saved_data h3")?.ok()?;
     expect_rows(cluster, &wait_for_replacement(cluster, "saved_db", &moved)?, 3, "first\nsecond")
 }
