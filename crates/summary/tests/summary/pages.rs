@@ -100,7 +100,9 @@ fn a_drain_does_what_its_preview_says() {
     world.edit_node("n1", |node| node.spec.availability = Availability::Drain);
     world.run(15);
     assert_eq!(columns(&world.get(tasks::slots, "service=db&sort=state&limit=1"), "Name"), columns(&preview, "Task")[..1]);
-    assert_eq!(world.problem_text(""), format!("db runs 3 of 4 tasks | There is {}.", columns(&preview, "Detail")[0]));
+    let problems = world.problem_text("");
+    assert!(problems.starts_with(&format!("db runs 3 of 4 tasks | There is {}.", columns(&preview, "Detail")[0])), "{problems}");
+    assert_eq!(problems.matches("The data of db was left behind").count(), 2);
 }
 
 #[test]
