@@ -14,7 +14,7 @@ export async function drain(row: NodeRow): Promise<Action> {
   const waiting = moves.Rows.filter((move) => move.Outcome === "waits").length;
   const warnings = [
     waiting && `${count(waiting, "task")} will find no other node.`,
-    ...moves.Warnings.map(({ Kind, Text }) => `${Kind === "anonymous-volume" ? Text : capitalize(Text)}.`),
+    ...moves.Warnings.map(({ Kind, Text }) => `${Kind === "anonymous-volume" || Kind === "task" ? Text : capitalize(Text)}.`),
     moves.Warnings.some(({ Kind }) => Kind === "volume") && "To take a volume along, move it on the page “Volumes” first.",
     moves.Total > moves.Rows.length && `This preview covers the first ${moves.Rows.length} tasks.`,
   ];

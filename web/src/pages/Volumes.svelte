@@ -52,7 +52,9 @@
       <td data-label="Node"><a href={pathOf(volume.Node)}>{volume.Node.Name}</a></td>
       <td>{volume.Driver}</td>
       {#if sizes}<td class="nowrap" data-label="Size">{sizes.get(volume.Node.ID + volume.Name) || "Unknown"}</td>{/if}
-      <td><UsedBy services={volume.UsedBy} /></td>
+      <td
+        >{#if !isPath(volume.Name)}<UsedBy services={volume.UsedBy} />{/if}</td
+      >
       {#if isAdmin}
         <td class="actions">
           {#if !isPath(volume.Name) && (volume.State === "current" || volume.State === "left behind")}
