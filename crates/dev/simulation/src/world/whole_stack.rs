@@ -19,7 +19,7 @@ use std::{
 };
 use swarm_planner::{is_desired, is_up_to_date, rebalance_status, replicas};
 use swarm_state::{State, Task};
-use swarm_types::{Payload, STACK_LABEL, TaskState, volumes::STICKY_LABEL};
+use swarm_types::{Availability, Payload, STACK_LABEL, TaskState, volumes::STICKY_LABEL};
 
 pub(super) const SEEDS: Range<u64> = 6_000_000..7_000_000;
 const WEB: &str = "shop_web";
@@ -97,10 +97,14 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
     }
 }
 
-/// Whether the sticky volume may lose its label, and both volumes have data to lose.
+/// Whether the sticky volume may lose its label, and both volumes have data to lose. The operator may have drained the node of the
+/// database before its first write, and may leave it so until the faults end.
 fn has_data(world: &World) -> bool {
-    world.newest.volumes().named(STICKY_VOLUME).is_some_and(|volume| volume.sticky_service.is_some())
-        && [STICKY_VOLUME, UNLABELLED_VOLUME].into_iter().all(|name| world.volumes.last_written_node(name).is_some())
+    let state = &world.newest;
+    let is_written = |name| world.volumes.last_written_node(name).is_some();
+    let is_inactive = |id| state.node(id).is_some_and(|node| node.api.spec.availability != Availability::Active);
+    let sticky = state.volumes().named(STICKY_VOLUME).filter(|volume| volume.sticky_service.is_some());
+    is_written(UNLABELLED_VOLUME) && sticky.is_some_and(|it| is_written(STICKY_VOLUME) || it.homes().any(|(id, _)| is_inactive(id)))
 }
 
 fn describe_open_work(state: &State) -> Option<String> {
