@@ -142,11 +142,12 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
     for (name, count, mut labels) in [
         (WEB, 2, json!({ "swarm.canary": "1", "swarm.canary.auto": "2s" })),
         (SIDECAR, 1, json!({ "swarm.sidecar-of": WEB })),
-        (API, 2, json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": databases })),
         (DATABASE, 1, json!({ STICKY_LABEL: "true" })),
         (UNLABELLED, 1, json!({})),
         (SINGLETON, 1, json!({})),
         (JOB, 1, json!({ "swarm.schedule": "*/5 * * * * *" })),
+        // It comes last, because its scaling may use up the quota.
+        (API, 2, json!({ "swarm.autoscale": "min=2,max=6,cpu=1,warmup=0s,down-after=4s", "swarm.placement.never-with": databases })),
     ] {
         labels[STACK_LABEL] = json!("shop");
         let template = json!({
