@@ -11,7 +11,7 @@ use swarm_types::{
     access::Right,
     claims::{DataClaim, Storage},
     limits::truncate_status_text,
-    volumes::{DrainWarning, DrainWarningKind, VolumeUse, expand_source, sticky_label},
+    volumes::{DrainWarning, DrainWarningKind, VolumeUse, resolve_name, sticky_label},
 };
 
 #[derive(Serialize, schemars::JsonSchema)]
@@ -119,14 +119,9 @@ fn find_specs<'a>(state: &'a State, task: &Task) -> Option<[&'a ServiceSpec; 2]>
 
 /// A name that depends on the node has no record, and a record has a limited number of copies.
 fn find_unrecorded_data(state: &State, node: NodeId, task: &Task, spec: &ServiceSpec) -> Vec<String> {
-    let value_of = |field: &str| match field {
-        ".Service.ID" => task.service_id.map(|id| id.to_string()),
-        ".Service.Name" => Some(spec.name.clone()),
-        ".Task.Slot" => Some(task.slot.to_string()),
-        _ => None,
-    };
     let Some(stored) = state.spec(task.spec) else { return Vec::new() };
     let claims = DataClaim::of_template(&stored.template, &spec.labels).filter(|claim| claim.has_home());
-    let names = claims.map(|claim| expand_source(claim.source(), value_of).unwrap_or_else(|| claim.source().to_owned()));
+    let names = claims
+        .map(|claim| resolve_name(claim.source(), task.service_id, &spec.name, task.slot).unwrap_or_else(|| claim.source().to_owned()));
     names.filter(|name| state.volumes().named(name).is_none_or(|volume| volume.state_on(node).is_none())).collect()
 }

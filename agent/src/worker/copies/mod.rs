@@ -18,7 +18,7 @@ use swarm_types::{
     Labels,
     claims::{ClaimedCopy, CopyCondition, CopyReport, CopyRole, DataClaim, is_bind_path},
     sidecar::{SidecarSharing, VolumeAccess},
-    volumes::expand_source,
+    volumes::resolve_name,
 };
 use tokio::{sync::watch, task::JoinSet};
 
@@ -114,13 +114,7 @@ pub(super) fn written_data(task: &AssignedTask, spec: &SharedSpec, view: &AgentV
 
 /// Returns the names that the planner gives the task's data. Ignores the labels, because those in a template may be outdated.
 pub(super) fn mounted_data(task: &AssignedTask, spec: &SharedSpec, only_written: bool) -> BTreeSet<String> {
-    let value_of = |field: &str| match field {
-        ".Service.ID" => spec.service_id.map(|id| id.to_string()),
-        ".Service.Name" => Some(spec.service_name.clone()),
-        ".Task.Slot" if task.slot > 0 => Some(task.slot.to_string()),
-        _ => None,
-    };
     let labels = Labels::new();
     let claims = DataClaim::of_template(&spec.template, &labels).filter(|claim| claim.has_home() && (claim.writes() || !only_written));
-    claims.filter_map(|claim| expand_source(claim.source(), value_of)).collect()
+    claims.filter_map(|claim| resolve_name(claim.source(), spec.service_id, &spec.service_name, task.slot)).collect()
 }

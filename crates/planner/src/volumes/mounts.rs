@@ -5,18 +5,8 @@ use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
     NodeId, ServiceId, ServiceSpec, SpecId, TaskState,
     claims::{DISPOSABLE_LABEL, DataClaim, Storage, declared_targets},
-    volumes::{expand_source, local_volume_sources, sticky_label},
+    volumes::{local_volume_sources, resolve_name, sticky_label},
 };
-
-/// Returns `None` if the name depends on the task's id or on its node.
-pub(crate) fn resolve_name(source: &str, service: Option<ServiceId>, service_name: &str, slot: u64) -> Option<String> {
-    expand_source(source, |field| match field {
-        ".Service.ID" => Some(service.map(|id| id.to_string()).unwrap_or_default()),
-        ".Service.Name" => Some(service_name.to_owned()),
-        ".Task.Slot" if slot > 0 => Some(slot.to_string()),
-        _ => None,
-    })
-}
 
 /// Includes the stable spec during a canary, and the sidecars.
 pub fn group_claims<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = DataClaim<'a>> {

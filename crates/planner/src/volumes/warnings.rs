@@ -2,7 +2,7 @@
 
 use super::{
     conditions::explain_departure,
-    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, resolve_name, spec_claims},
+    mounts::{accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims},
     records::VolumeRecords,
     writers::contested_data,
 };
@@ -16,7 +16,7 @@ use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec, UpdateOrder,
     claims::{DISPOSABLE_LABEL, DataClaim, Storage},
-    volumes::{STICKY_LABEL, sticky_label},
+    volumes::{STICKY_LABEL, resolve_name, sticky_label},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

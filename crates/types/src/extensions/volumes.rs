@@ -1,7 +1,7 @@
 //! Names the local volumes of a task, and defines the API's views of their records and moves.
 
 use super::claims::{Storage, is_bind_path};
-use crate::{Labels, Mount, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
+use crate::{Labels, Mount, ServiceId, TaskSpec, Timestamp, VolumeMoveId, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
 /// Keeps each slot of a service on the node that has its local volumes. Overrides the default of the cluster.
@@ -36,6 +36,17 @@ pub fn expand_source(mut source: &str, value_of: impl Fn(&str) -> Option<String>
         source = rest;
     }
     (name.len() + source.len() <= NAME_BYTES_MAX).then(|| name + source)
+}
+
+/// Returns the name of a slot's data in the records. `None` if it depends on the task's id or on its node.
+#[must_use]
+pub fn resolve_name(source: &str, service: Option<ServiceId>, service_name: &str, slot: u64) -> Option<String> {
+    expand_source(source, |field| match field {
+        ".Service.ID" => Some(service.map(|id| id.to_string()).unwrap_or_default()),
+        ".Service.Name" => Some(service_name.to_owned()),
+        ".Task.Slot" if slot > 0 => Some(slot.to_string()),
+        _ => None,
+    })
 }
 
 text_enum! {
