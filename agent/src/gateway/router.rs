@@ -99,7 +99,12 @@ impl Gateway {
     /// Serves until `stop` is cancelled, then gives open requests a grace period.
     pub async fn serve(self: Arc<Self>, listener: Listener, socket: Socket, stop: CancellationToken) {
         let closing = stop.clone();
-        listener.serve(move |stream, caller| self.clone().serve_stream(stream, socket, caller, closing.clone()), stop).await;
+        listener
+            .serve(
+                move |stream, caller| self.clone().serve_stream(stream, socket, caller.on_connection(rand::random()), closing.clone()),
+                stop,
+            )
+            .await;
     }
 
     /// Serves the streams that managers open to this node, until `stop` is cancelled.

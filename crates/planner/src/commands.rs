@@ -59,6 +59,7 @@ pub fn new_service_with(
         canary: None,
         scaling_decisions: Vec::new(),
         updated_by: String::new(),
+        writer_origin: Default::default(),
         revision: Default::default(),
         job: None,
         schedule: None,

@@ -92,6 +92,7 @@ pub use volumes::conditions::{
 };
 pub use volumes::mounts::{awaits_volumes, group_claims, has_anonymous_data, is_sticky, volume_users};
 pub use volumes::queries::{move_status, volume_uses};
+pub use volumes::stack_files::{accept_listed_writers, explain_unlisted_writer, track_writers};
 pub use volumes::upkeep::{UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search, volumes_to_search};
 pub use volumes::warnings::{UnresolvedVolume, check_sticky_spec, contested_sticky_data, volume_warning};
 pub use volumes::writers::{contested_data, exclusive_data};

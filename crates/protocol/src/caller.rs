@@ -10,11 +10,18 @@ const HEADER_CHARS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     name: Arc<str>,
+    /// A random number that all requests of one connection share. Zero if it is unknown.
+    pub connection: u64,
 }
 
 impl Caller {
     pub fn new(name: impl Into<Arc<str>>) -> Self {
-        Self { name: name.into() }
+        Self { name: name.into(), connection: 0 }
+    }
+
+    #[must_use]
+    pub fn on_connection(self, connection: u64) -> Self {
+        Self { connection, ..self }
     }
 
     /// Reads [`CALLER`](crate::headers::CALLER). The header is absent if root uses the manager's socket directly.

@@ -4,6 +4,8 @@
 pub const API_VERSION: &str = "x-swarm-api-version";
 /// Request: the [`Caller`](crate::Caller). The agent sets it, and drops the header of a client.
 pub const CALLER: &str = "x-swarm-caller";
+/// Request: the [connection](crate::Caller::connection) of the caller, in decimal digits. It is set together with [`CALLER`].
+pub const CONNECTION: &str = "x-swarm-connection";
 /// Request: the [`Subject`](crate::Subject). Only a manager sets it.
 pub const SUBJECT: &str = "x-swarm-subject";
 /// Request: the encoded credentials for a registry, as Docker clients send them.

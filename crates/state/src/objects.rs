@@ -261,6 +261,8 @@ pub struct Service {
     /// The highest version of each secret and config that the service has had. It follows only a higher one, so a rollback lasts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newest_payload_versions: swarm_types::deploy::PayloadVersions,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub writer_origin: crate::WriterOrigin,
 }
 
 impl Service {

@@ -50,7 +50,8 @@ impl ApiRequest {
         let query = Query::parse(parts.uri.query().unwrap_or_else(|| header_text(&parts.headers, headers::LONG_QUERY)));
         let header_version = ApiVersion::parse_lenient(header_text(&parts.headers, headers::API_VERSION));
         let version = header_version.or(path_version).unwrap_or(UNVERSIONED);
-        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER));
+        let connection = header_text(&parts.headers, headers::CONNECTION).parse().unwrap_or_default();
+        let caller = Caller::from_header(header_text(&parts.headers, headers::CALLER)).on_connection(connection);
         let body = read_bounded(body).await?;
         let subject = Subject::from_header(parts.headers.get(headers::SUBJECT).map(|value| value.as_bytes()));
         Ok(Self { target, query, version, caller, subject, action, right, parts, body })

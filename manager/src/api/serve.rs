@@ -46,6 +46,7 @@ pub(super) async fn serve_as(context: &Context, subject: Subject, caller: &Calle
     for (name, text) in [(headers::SUBJECT, subject.to_header()), (headers::CALLER, caller.to_header())] {
         kept.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }
+    kept.insert(headers::CONNECTION, caller.connection.into());
     *request.headers_mut() = kept;
     serve(context, request).await
 }

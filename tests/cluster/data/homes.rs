@@ -22,6 +22,24 @@ pub(super) fn a_rename_takes_over_a_host_port(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn a_rename_without_a_prune_waits(cluster: &Cluster) -> Result<()> {
+    const REASON: &str = "volume named_data has the writer named_db, which the stack file lacks: run `swarm service rm named_db`, \
+                          or `swarm stack deploy` with a file that has both services";
+    let (stack, _) = deploy_database(cluster, "named", &sticky_service())?;
+    let deploy_with_docker = |services| {
+        stack.write("docker.yml", &json!({"version": "3.9", "services": services, "volumes": {"data": {}}}).to_string())?;
+        stack.docker("stack deploy --detach --resolve-image never --compose-file docker.yml named")?.ok()
+    };
+    deploy_with_docker(json!({"store": sticky_service()}))?;
+    wait_for_pending(cluster, "named_store", 1, REASON)?;
+    deploy(&stack, &json!({"store": sticky_service()}))?.ok()?;
+    expect_rows(cluster, &wait_for_container(cluster, "named_store")?, 2, "first")?;
+
+    // This file asks for two writers.
+    deploy_with_docker(json!({"store": sticky_service(), "backup": sticky_service()}))?;
+    expect_rows(cluster, &wait_for_container(cluster, "named_backup")?, 2, "first")
+}
+
 pub(super) fn a_migration_finds_a_filled_volume(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "filled")?;
     fill_volume(cluster, 3, "filled_data")?;

@@ -15,6 +15,7 @@ use swarm_tests::services::{TaskContainer, swarm, swarm_stdout, wait_for_contain
 const CHECKS: &[Check<Cluster>] = &[
     ("PostgreSQL keeps every row through random operations", postgres::random_operations_lose_no_row),
     ("a renamed service takes over its host port", homes::a_rename_takes_over_a_host_port),
+    ("a service that the docker CLI renames waits for the old one", homes::a_rename_without_a_prune_waits),
     ("a migration without the label finds a filled volume", homes::a_migration_finds_a_filled_volume),
     ("a new secret keeps a service with its data", homes::a_new_secret_keeps_the_node),
     ("a new constraint names the left volume, and a move brings it", homes::a_move_brings_a_left_volume),

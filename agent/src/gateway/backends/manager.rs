@@ -185,6 +185,7 @@ fn prepare_request<B>(request: &mut Request<B>, target: &Target, caller: &Caller
     let given = request.headers_mut();
     let kept = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE, const { HeaderName::from_static(headers::REGISTRY_AUTH) }];
     *given = kept.into_iter().filter_map(|name| given.remove(&name).map(|value| (name, value))).collect();
+    given.insert(headers::CONNECTION, caller.connection.into());
     for (name, text) in [(headers::API_VERSION, target.version.unwrap_or(NEWEST).to_string()), (headers::CALLER, caller.to_header())] {
         given.insert(name, HeaderValue::try_from(text).expect("the text is printable ASCII"));
     }

@@ -10,7 +10,7 @@ use swarm_types::Labels;
 /// The label that holds the stack's name on each of its objects.
 pub const NAMESPACE_LABEL: &str = swarm_types::STACK_LABEL;
 /// The label that records a service's image as written in the compose file, before it is pinned to a digest.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+pub const IMAGE_LABEL: &str = swarm_types::STACK_IMAGE_LABEL;
 
 /// The inputs that the conversion of every object needs.
 pub(crate) struct StackContext<'a> {

@@ -62,6 +62,7 @@ pub fn start_deployment(
     let fallback =
         drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
     let (revisions, mut changes) = history.finish(fallback);
+    changes.extend(swarm_planner::accept_listed_writers(state, &options.services));
 
     // A client may still wait for a deployment of a removed stack with this name. The log index has passed all numbers of that stack.
     let number = old.as_ref().map_or(state.applied(), |old| old.deployment.number) + 1;

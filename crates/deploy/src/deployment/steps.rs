@@ -131,11 +131,13 @@ fn begin_steps<W: StackWriter>(
     now: Timestamp,
 ) -> Result<(), W::Error> {
     let before = writer.state().clone();
-    let due = deployment.steps.iter().filter(|step| is_due(step));
-    let writes: Vec<_> = due.filter_map(|step| plan_write(&before, deployment, step)).collect();
+    let due = || deployment.steps.iter().filter(|step| is_due(step));
+    let writes: Vec<_> = due().filter_map(|step| plan_write(&before, deployment, step)).collect();
     // The scheduler starts the new tasks after those of these services have ended.
     for holder in deployment.prune.values().filter_map(|baseline| before.service(baseline.id)) {
-        if writes.iter().any(|write| takes_over(&before, &write.spec, &holder.current.spec)) {
+        // An unchanged service may already wait for the holder.
+        let mut services = due().filter_map(|step| revision_of(&before, deployment.target).service(&step.name));
+        if services.any(|service| takes_over(&before, &service.spec, &holder.current.spec)) {
             writer.remove_service(holder)?;
         }
     }

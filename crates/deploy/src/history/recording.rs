@@ -56,7 +56,12 @@ impl<'a> History<'a> {
     pub(crate) fn record_drift(&mut self, judge: impl FnOnce() -> Outcome, ids: &mut dyn IdSource) -> Option<StackRevisionId> {
         let last_changed =
             stack_services(self.state, self.stack).max_by_key(|live| live.revision.created_at).filter(|_| self.has_drift())?;
-        let revision = without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
+        let mut revision = without_canaries(self.state, capture_revision(self.state, self.stack, ids), &[]);
+        // A rollback would start a renamed service beside the old one.
+        let waits = |name: &str| {
+            self.state.service_named(name).is_some_and(|live| swarm_planner::explain_unlisted_writer(self.state, live).is_some())
+        };
+        revision.services.retain(|service| !waits(&service.spec.name));
         let description = format!("{} outside a stack deployment", self.describe_change(&revision));
         Some(self.push(Revision { number: self.next_number(), description, ..last_changed.current_revision(judge()).api }, revision))
     }

@@ -3,6 +3,7 @@
 use super::{
     mounts::{accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims, written},
     records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
+    stack_files::explain_unlisted_writer,
 };
 use crate::{
     predicates::{is_desired, is_ready, may_become_ready},
@@ -76,6 +77,9 @@ impl VolumeRecords<'_> {
         let names = slot_data(self.state, task.spec, task.slot);
         if names.is_empty() || awaits_volumes(self.state, task) {
             return Binding::Unbound;
+        }
+        if let Some(reason) = task.service_id.and_then(|id| explain_unlisted_writer(self.state, self.state.service(id)?)) {
+            return Binding::Blocked(reason);
         }
         let volumes: Vec<&Volume> = names.iter().filter_map(|name| self.get(name)).map(|volume| &**volume).collect();
         let owner = task.service_id.and_then(|id| owner_of(self.state, id));

@@ -1,8 +1,8 @@
 //! Owns the rule that local data has one home and one writer.
 //!
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a name. `records` notes on which node each
-//! slot has its data, `binding` derives where its next task may run, and `writers` when it may start. `conditions` exchanges the records
-//! with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends a move, and
+//! slot has its data, `binding` derives where its next task may run, and `writers` and `stack_files` when it may start.
+//! `conditions` exchanges the records with the nodes. `commands` holds the operator's changes. `volume_moves` starts and ends a move, and
 //! `orchestrator/causes/volume_move.rs` replaces its tasks.
 //!
 //! Invariants:
@@ -16,6 +16,7 @@ pub(crate) mod conditions;
 pub(crate) mod mounts;
 pub(crate) mod queries;
 pub(crate) mod records;
+pub(crate) mod stack_files;
 pub(crate) mod upkeep;
 mod users;
 pub(crate) mod warnings;

@@ -10,10 +10,11 @@ use swarm_types::{NodeId, ServiceSpec, TaskState, access::stack_of, claims::is_b
 #[must_use]
 pub fn contested_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> Option<String> {
     let of = |spec: &ServiceSpec| written(spec_claims(spec, None, 1));
+    let waits = |old: &Service| state.service_named(&holder.name).is_some_and(|it| old.writer_origin.unlisted_writers.contains(&it.id));
     let gained = &of(spec)
         - &state
             .service_named(&spec.name)
-            .filter(|old| replicas(old) > 0 || spec.mode == old.current.spec.mode)
+            .filter(|old| (replicas(old) > 0 || spec.mode == old.current.spec.mode) && !waits(old))
             .map(|old| of(&old.current.spec))
             .unwrap_or_default();
     (&gained & &of(holder)).pop_first().filter(|_| !spec.mode.is_job() && spec.name != holder.name)

@@ -21,6 +21,8 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// The label that names the stack of an object.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+/// Records a service's image as its stack file names it, before it is pinned to a digest. Only the deployment of a file sets it.
+pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The version of each secret and config by its id. Version 1 has no entry.
 pub type PayloadVersions = BTreeMap<String, u64>;

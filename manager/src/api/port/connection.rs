@@ -68,6 +68,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(port: Port, peer: Peer, caller: Caller, stop: CancellationToken) -> Arc<Self> {
+        let caller = caller.on_connection(rand::random());
         Arc::new(Self { port, peer, caller, signals: ConnectionSignals { stop, ..ConnectionSignals::default() }, share: SetOnce::new() })
     }
 

@@ -21,7 +21,7 @@ use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete
 use swarm_deploy::repository_of;
 use swarm_planner::{
     CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with,
-    rollback_service, set_registry_auth, update_service_with,
+    rollback_service, set_registry_auth, track_writers, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
@@ -43,6 +43,7 @@ pub(in crate::api) struct CreateService {
     is_unnamed: bool,
     step: Option<StackStep>,
     auth: Option<Arc<RegistryAuth>>,
+    connection: u64,
 }
 
 impl StatelessSteps for CreateService {
@@ -50,7 +51,7 @@ impl StatelessSteps for CreateService {
 
     fn decode(request: &ApiRequest) -> ApiResult<Self> {
         let spec: ServiceSpec = request.json()?;
-        Ok(Self { is_unnamed: spec.name.is_empty(), step: None, spec, auth: registry_auth(request) })
+        Ok(Self { is_unnamed: spec.name.is_empty(), step: None, spec, auth: registry_auth(request), connection: request.caller.connection })
     }
 
     fn complete(mut self) -> Self {
@@ -100,6 +101,7 @@ impl StatefulSteps for CreateService {
         let versions = choose_versions(state, None, &spec, self.step.as_ref());
         let (id, mut changes) = new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
         set_registry_auth(&mut changes, self.auth.clone());
+        track_writers(state, &mut changes, self.connection);
         let warning = if self.step.is_none() { add_data_warnings(warning, state, id, &changes) } else { warning };
         Ok(WritePlan::new(changes, (id, warning)))
     }
@@ -112,6 +114,7 @@ pub(in crate::api) struct UpdateService {
     auth: Option<Arc<RegistryAuth>>,
     uses_previous_auth: bool,
     step: Option<StackStep>,
+    connection: u64,
 }
 
 impl StatelessSteps for UpdateService {
@@ -125,7 +128,14 @@ impl StatelessSteps for UpdateService {
             "previous" => None,
             other => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
         };
-        Ok(Self { spec, version, auth: registry_auth(request), uses_previous_auth: false, step: None })
+        Ok(Self {
+            spec,
+            version,
+            auth: registry_auth(request),
+            uses_previous_auth: false,
+            step: None,
+            connection: request.caller.connection,
+        })
     }
 
     fn complete(self) -> Self {
@@ -225,6 +235,7 @@ impl StatefulSteps for UpdateService {
                 finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
             }
         }
+        track_writers(state, &mut changes, self.connection);
         let warning = if self.step.is_none() { add_data_warnings(warning, state, service.id, &changes) } else { warning };
         Ok(WritePlan { only_scales, ..WritePlan::new(changes, (service.id, warning)) })
     }
@@ -289,9 +300,9 @@ pub(in crate::api) fn plan_stack_service(
     validate_stack_service(view, &spec)?;
     let step = Some(step);
     let Some(stored) = view.state.service_named(&spec.name) else {
-        return plan_write(&CreateService { spec, is_unnamed: false, auth, step }, context, view, "");
+        return plan_write(&CreateService { spec, is_unnamed: false, auth, step, connection: 0 }, context, view, "");
     };
-    let update = UpdateService { spec: Some(spec), version: stored.version, auth, uses_previous_auth: false, step };
+    let update = UpdateService { spec: Some(spec), version: stored.version, auth, uses_previous_auth: false, step, connection: 0 };
     plan_write(&update, context, view, stored.id.as_str())
 }
 

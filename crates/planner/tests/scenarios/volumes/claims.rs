@@ -40,6 +40,51 @@ fn a_renamed_service_starts_on_the_data_after_its_former_writer() {
     }
 }
 
+/// Writes one service of a file as `docker stack deploy` does.
+fn deploy_service(world: &mut World, name: &str, connection: u64) {
+    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::clone(&world.get("db").current.spec) };
+    spec.labels.extend([STACK_LABEL, STACK_IMAGE_LABEL].map(|label| (label.to_owned(), "shop".to_owned())));
+    let mut changes = match world.state.service_named(name) {
+        Some(stored) => update_service(stored, spec, world.now, &mut world.ids),
+        None => new_service(spec, world.now, &mut world.ids).1,
+    };
+    track_writers(&world.state, &mut changes, connection);
+    world.commit(Actor::Operator, changes);
+}
+
+#[test]
+fn a_service_that_the_docker_cli_has_renamed_waits_until_the_old_one_has_ended() {
+    let cures: [fn(&mut World); 2] = [|world| world.remove("db"), |world| world.scale("db", 0)];
+    for cure in cures {
+        let mut world = database();
+        // The operator returns to the old file, and then tries again.
+        for (connection, name) in (1..).zip(["db", "store", "db", "store"]) {
+            deploy_service(&mut world, name, connection);
+        }
+        assert_waits(&mut world, "store.1", "volume data has the writer db, which the stack file lacks");
+        world.report("db.1", TaskState::Failed);
+        assert_waits(&mut world, "store.1", "volume data has the writer db");
+        world.settle_for(6);
+        cure(&mut world);
+        world.step();
+        assert_eq!(world.newest("store.1").node_id, None);
+        assert_eq!(location(&mut world, "store.1"), "n1");
+    }
+}
+
+#[test]
+fn a_file_with_both_services_gets_two_writers_in_any_order() {
+    for file in [["db", "files"], ["files", "db"]] {
+        let mut world = database();
+        deploy_service(&mut world, "db", 1);
+        for name in file {
+            deploy_service(&mut world, name, 2);
+            world.settle();
+        }
+        assert_eq!(["db.1", "files.1"].map(|slot| location(&mut world, slot)), ["n1"; 2]);
+    }
+}
+
 #[test]
 fn two_services_swap_their_volumes_without_a_second_writer() {
     let mut world = World::with_nodes(1).service_with("a", 1, sticky("x")).service_with("b", 1, sticky("y")).settled();

@@ -52,7 +52,7 @@ pub(in crate::api::port) fn is_from_browser(request: &Request<Body>) -> bool {
 pub(in crate::api::port) fn name_forwarded_caller(store: &Store, peer: &Caller, headers: &HeaderMap) -> Option<Caller> {
     let reported: IpAddr = header_text(headers, "x-real-ip")?.parse().ok()?;
     store.state().ui_host()?;
-    Some(Caller::new(format!("{} for {reported}", peer.name())))
+    Some(Caller::new(format!("{} for {reported}", peer.name())).on_connection(peer.connection))
 }
 
 fn authority(request: &Request<Body>) -> Option<&str> {
