@@ -168,7 +168,7 @@ impl EventReader {
 fn events_for(change: &Change, now: Timestamp) -> Vec<ClusterEvent> {
     let Some(event) = event_for(change, now) else { return Vec::new() };
     let (Some(Object::Service(old)), Some(Object::Service(new))) = (&change.old, &change.new) else { return vec![event] };
-    let is_update = old.schedule == new.schedule || old.spec_version != new.spec_version;
+    let is_update = (old.schedule == new.schedule && old.image_configs == new.image_configs) || old.spec_version != new.spec_version;
     let of_schedule = crate::schedule_monitoring::schedule_events(old, new).into_iter();
     let complete = |(action, changed)| ClusterEvent { action, actor: Actor { changed, ..event.actor.clone() }, ..event.clone() };
     is_update.then(|| event.clone()).into_iter().chain(of_schedule.map(complete)).collect()
@@ -211,6 +211,7 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::Task(_)
         | Key::Spec(_)
         | Key::PayloadVersion(_)
+        | Key::RegistryLogin(_)
         | Key::Certificate(_)
         | Key::ServiceHistory(_)
         | Key::User(_)

@@ -58,7 +58,7 @@ impl ImageRpc {
     }
 
     pub(super) async fn fetch(&self, source: NodeId, image: &FindImageRequest, part: ImagePart) -> Result<PartReader, ImageError> {
-        let request = FetchImageRequest { source, name: image.name.clone(), grant: image.grant.clone(), part };
+        let request = FetchImageRequest { source, name: image.name.clone(), grant: image.grant.clone(), part, service: image.service };
         let request = rmp_serde::to_vec_named(&request).expect("the request serializes");
         let mut connection = self.connect().await?;
         let start = async {

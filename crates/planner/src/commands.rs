@@ -52,6 +52,7 @@ pub fn new_service_with(
         updated_at: now,
         endpoint: endpoint_of(&spec),
         newest_payload_versions: payload_versions.clone(),
+        image_configs: Default::default(),
         current: StoredSpec { spec: Arc::new(spec), template: template.id, registry_auth: None, payload_versions },
         previous: None,
         update: None,

@@ -143,6 +143,7 @@ impl Planner {
                     Key::Secret(_)
                     | Key::Config(_)
                     | Key::PayloadVersion(_)
+                    | Key::RegistryLogin(_)
                     | Key::Certificate(_)
                     | Key::ServiceHistory(_)
                     | Key::User(_)

@@ -12,7 +12,7 @@
 use crate::paths;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
-use swarm_types::{NodeId, Platform, Timestamp, validate::ImageReference};
+use swarm_types::{NodeId, Platform, ServiceId, TaskId, Timestamp, validate::ImageReference};
 
 const DIGEST_PREFIX: &str = "sha256:";
 const PINNED_TAG_PREFIX: &str = "pinned-";
@@ -237,13 +237,16 @@ pub struct FindImageRequest {
     pub name: ImageName,
     pub kind: SearchKind,
     pub grant: Option<ImageGrant>,
+    /// Set after the registry has failed for a task of this service. The sources are then the nodes that have run the service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ServiceId>,
 }
 
 impl FindImageRequest {
     /// Returns a request without a grant.
     #[must_use]
     pub fn new(name: &ImageName, kind: SearchKind) -> Self {
-        Self { name: name.clone(), kind, grant: None }
+        Self { name: name.clone(), kind, grant: None, service: None }
     }
 }
 
@@ -260,6 +263,9 @@ pub struct FindImageResponse {
     pub ignored_worker: Option<String>,
     /// The hostname of another node that pulls the image for the cluster.
     pub puller: Option<String>,
+    /// The digests of the configs that a manager has read from the registry's manifest. Set only for [`FindImageRequest::service`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recorded_configs: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -285,6 +291,18 @@ pub struct FetchImageRequest {
     pub name: ImageName,
     pub grant: Option<ImageGrant>,
     pub part: ImagePart,
+    /// See [`FindImageRequest::service`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ServiceId>,
+}
+
+/// Asks for the current credentials of a stored login.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum CredentialsRequest {
+    /// The caller pulls the image of its task.
+    Pull(TaskId),
+    /// A client of a manager's own socket looks up a digest, perhaps for one stack.
+    Lookup { image: ImageName, stack: Option<String> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

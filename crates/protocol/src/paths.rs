@@ -27,6 +27,8 @@ pub const TASK_SOCKET: &str = "/task-socket";
 pub const IMAGES_FIND: &str = "/images/find";
 /// `FetchImageRequest` → the bytes that the source sends.
 pub const IMAGES_FETCH: &str = "/images/fetch";
+/// `CredentialsRequest` → `Option<RegistryAuth>`.
+pub const IMAGES_CREDENTIALS: &str = "/images/credentials";
 /// A set of `ImageName` and image ids, as texts → those that a task, a service or a rollback needs.
 pub const IMAGES_NEEDED: &str = "/images/needed";
 /// No body: the calling node leaves the cluster.

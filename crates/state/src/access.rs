@@ -1,4 +1,4 @@
-//! Stores users, browser sessions, the policies of stacks and the audit log, and indexes the objects by their stack.
+//! Stores users, browser sessions, the policies of stacks, the logins to registries and the audit log, and indexes the objects by stack.
 
 use crate::audit_log::AuditLog;
 use crate::{
@@ -10,9 +10,10 @@ use crate::{
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{
-    BrowserSessionId, CredentialId, Labels, StackPolicyId, Timestamp, UserId, Version,
+    BrowserSessionId, CredentialId, Labels, RegistryAuth, RegistryLoginId, StackPolicyId, Timestamp, UserId, Version,
     access::{self as api, StackPolicy, stack_of},
 };
 
@@ -75,12 +76,47 @@ pub enum SessionStage {
     LoggedIn,
 }
 
+/// The credentials with which the cluster or one stack pulls from one registry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryLogin {
+    pub id: RegistryLoginId,
+    pub version: Version,
+    pub updated_at: Timestamp,
+    /// As an image names it.
+    pub registry: String,
+    /// `None` for the whole cluster.
+    pub stack: Option<String>,
+    /// The credentials, or the placeholder of a credential helper. The API never returns them.
+    pub auth: Arc<RegistryAuth>,
+}
+
+impl RegistryLogin {
+    #[must_use]
+    pub fn new(registry: &str, stack: Option<&str>, auth: RegistryAuth, now: Timestamp) -> Self {
+        Self {
+            id: Self::id_of(registry, stack),
+            version: Version::default(),
+            updated_at: now,
+            registry: registry.to_owned(),
+            stack: stack.map(str::to_owned),
+            auth: Arc::new(auth),
+        }
+    }
+
+    /// Two writers of one login therefore conflict.
+    fn id_of(registry: &str, stack: Option<&str>) -> RegistryLoginId {
+        let digest = Sha256::digest(format!("{registry}/{}", stack.unwrap_or_default()));
+        RegistryLoginId::from_random(*digest.first_chunk().expect("a digest has 32 bytes"))
+    }
+}
+
 /// The tables of access control: see [`State::access`](crate::State::access).
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessTables {
     pub(crate) users: NamedTable<User>,
     pub(crate) sessions: OrdMap<BrowserSessionId, Arc<BrowserSession>>,
     pub(crate) policies: NamedTable<StackPolicy>,
+    pub(crate) registry_logins: OrdMap<RegistryLoginId, Arc<RegistryLogin>>,
     pub(crate) audit_log: AuditLog,
     /// The objects that have a stack. Stacks whose names differ only in case share a key.
     pub(crate) stack_objects: OrdSet<(NameKey, Key)>,
@@ -126,6 +162,16 @@ impl AccessTables {
 
     pub fn policies(&self) -> impl Iterator<Item = &Arc<StackPolicy>> {
         self.policies.values()
+    }
+
+    /// Does not fall back on the login of the cluster.
+    #[must_use]
+    pub fn registry_login(&self, registry: &str, stack: Option<&str>) -> Option<&Arc<RegistryLogin>> {
+        (!self.registry_logins.is_empty()).then(|| self.registry_logins.get(&RegistryLogin::id_of(registry, stack)))?
+    }
+
+    pub fn registry_logins(&self) -> impl Iterator<Item = &Arc<RegistryLogin>> {
+        self.registry_logins.values()
     }
 
     #[must_use]

@@ -155,6 +155,7 @@ impl State {
             Object::Cluster(_)
             | Object::Node(_)
             | Object::PayloadVersion(_)
+            | Object::RegistryLogin(_)
             | Object::Spec(_)
             | Object::ServiceHistory(_)
             | Object::BrowserSession(_)
@@ -218,6 +219,7 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::Config(config) => Arc::make_mut(config).version = version,
         Object::PayloadVersion(stored) => Arc::make_mut(stored).version = version,
         Object::Certificate(certificate) => Arc::make_mut(certificate).version = version,
+        Object::RegistryLogin(login) => Arc::make_mut(login).version = version,
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::Stack(stack) => Arc::make_mut(stack).version = version,
         Object::StackRevision(revision) => Arc::make_mut(revision).version = version,

@@ -1,14 +1,15 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
 use crate::{
-    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, Service, ServiceHistory, Stack, StackRevision, Task, User, Volume,
-    VolumeMove,
+    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory, Stack, StackRevision,
+    Task, User, Volume, VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{
-    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId, PortProtocol, Release, Secret, SecretId,
-    ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version, VolumeId, VolumeMoveId,
+    Actor, BrowserSessionId, CertificateId, Config, ConfigId, NetworkId, NodeId, PayloadVersionId, PortProtocol, RegistryLoginId, Release,
+    Secret, SecretId, ServiceId, SharedSpec, SpecId, StackId, StackPolicyId, StackRevisionId, TaskId, TaskState, UserId, Version, VolumeId,
+    VolumeMoveId,
     access::{AuditRecord, StackPolicy, stack_of},
 };
 
@@ -57,6 +58,7 @@ pub enum Object {
     PayloadVersion(Arc<PayloadVersion>),
     Certificate(Arc<Certificate>),
     User(Arc<User>),
+    RegistryLogin(Arc<RegistryLogin>),
     BrowserSession(Arc<BrowserSession>),
     StackPolicy(Arc<StackPolicy>),
     Stack(Arc<Stack>),
@@ -82,6 +84,7 @@ pub enum Key {
     PayloadVersion(PayloadVersionId),
     Certificate(CertificateId),
     User(UserId),
+    RegistryLogin(RegistryLoginId),
     BrowserSession(BrowserSessionId),
     StackPolicy(StackPolicyId),
     Stack(StackId),
@@ -110,6 +113,7 @@ pub enum Table {
     PayloadVersions,
     Stacks,
     Volumes,
+    RegistryLogins,
 }
 
 /// A precondition of a batch, in addition to the versions of the objects that it changes.
@@ -162,6 +166,7 @@ impl Object {
             Self::PayloadVersion(v) => Key::PayloadVersion(v.id),
             Self::Certificate(c) => Key::Certificate(c.id),
             Self::User(u) => Key::User(u.api.id),
+            Self::RegistryLogin(l) => Key::RegistryLogin(l.id),
             Self::BrowserSession(s) => Key::BrowserSession(s.id),
             Self::StackPolicy(p) => Key::StackPolicy(p.id),
             Self::Stack(s) => Key::Stack(s.id),
@@ -186,6 +191,7 @@ impl Object {
             Self::PayloadVersion(v) => v.version,
             Self::Certificate(c) => c.version,
             Self::User(u) => u.api.version,
+            Self::RegistryLogin(l) => l.version,
             Self::BrowserSession(s) => s.version,
             Self::StackPolicy(p) => p.version,
             Self::Stack(s) => s.version,
@@ -238,6 +244,7 @@ impl Key {
             Self::PayloadVersion(_) => Table::PayloadVersions,
             Self::Certificate(_) => Table::Certificates,
             Self::User(_) => Table::Users,
+            Self::RegistryLogin(_) => Table::RegistryLogins,
             Self::BrowserSession(_) => Table::BrowserSessions,
             Self::StackPolicy(_) => Table::StackPolicies,
             Self::Stack(_) | Self::StackRevision(_) => Table::Stacks,
@@ -251,6 +258,7 @@ impl Table {
     /// Returns the first release that has the table.
     pub(crate) fn since(self) -> Release {
         match self {
+            Self::RegistryLogins => Release::V0_2,
             Self::Cluster
             | Self::Nodes
             | Self::Services

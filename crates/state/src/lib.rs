@@ -37,7 +37,7 @@ mod task_table;
 pub mod view;
 mod volumes;
 
-pub use access::{AccessTables, BrowserSession, SessionIssuer, SessionStage, User};
+pub use access::{AccessTables, BrowserSession, RegistryLogin, SessionIssuer, SessionStage, User};
 pub use apply::{ApplyOutcome, Event};
 pub use audit_log::AuditLog;
 pub use certificate::*;

@@ -261,6 +261,10 @@ pub struct Service {
     /// The highest version of each secret and config that the service has had. It follows only a higher one, so a rollback lasts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newest_payload_versions: swarm_types::deploy::PayloadVersions,
+    /// The digests of the configs that a registry's digest stands for, as the leader has read them from its manifests. Covers the images
+    /// of the current and the previous spec.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_configs: BTreeMap<String, BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub writer_origin: crate::WriterOrigin,
 }

@@ -124,6 +124,8 @@ id!(/// A user of the API port.
     UserId);
 id!(/// One certificate or token of a user.
     CredentialId);
+id!(/// The login of the cluster or of one stack to one registry.
+    RegistryLoginId);
 id!(/// A login link, and the session of a browser that it becomes.
     BrowserSessionId);
 id!(/// The grants and the quota of one stack name.

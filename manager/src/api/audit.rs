@@ -100,6 +100,7 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     // A write may also change templates, tasks, the policy of its stack and the cluster's bookkeeping.
     let rank = |change: &&mut Change| match change.key() {
         Key::Service(_) | Key::Network(_) | Key::Secret(_) | Key::Config(_) | Key::Node(_) | Key::User(_) | Key::Volume(_) => 0,
+        Key::RegistryLogin(_) => 0,
         Key::StackPolicy(_) | Key::Cluster => 1,
         Key::Task(_)
         | Key::Spec(_)
@@ -179,6 +180,7 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
             let stacks = &user.api.rights.stacks;
             return (&user.api.name, stacks.first().filter(|_| stacks.len() == 1).map(String::as_str));
         }
+        Object::RegistryLogin(login) => return (&login.registry, login.stack.as_deref()),
         Object::StackPolicy(policy) => return (&policy.name, Some(&policy.name)),
         Object::Volume(volume) => return (&volume.name, Some(&volume.stack)),
         Object::Cluster(_)

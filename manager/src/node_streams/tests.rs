@@ -137,7 +137,7 @@ async fn a_worker_without_a_task_neither_offers_nor_gets_an_image() {
         assert!(sources.iter().all(|source| source.node != node(9) && source.is_trusted == name.digest().is_none()), "{sources:?}");
         let refusal = format!("no task of this node has the image {name}");
         assert_eq!(streams.find_image(node(9), request).await.unwrap_err().message, refusal);
-        let fetch = FetchImageRequest { source: node(8), name, grant: None, part: ImagePart::Manifest };
+        let fetch = FetchImageRequest { source: node(8), name, grant: None, part: ImagePart::Manifest, service: None };
         assert_eq!(streams.fetch_image(node(9), fetch).await.unwrap_err().message, refusal);
     }
 }

@@ -181,7 +181,7 @@ impl NodeApi {
     pub(crate) async fn fetch_image(&self, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let FetchImage { name, grant } = body::read_json(request.into_body()).await?;
         let images = self.images.as_ref().ok_or_else(|| ApiError::new(StatusCode::NOT_IMPLEMENTED, "this agent shares no images"))?;
-        match images.ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant }).await {
+        match images.ensure(&FindImageRequest { name, kind: SearchKind::Pinned, grant, service: None }).await {
             Ok(true) => Ok(reply::ok()),
             Ok(false) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no reachable node has the image")),
             Err(error) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, chain(&error))),

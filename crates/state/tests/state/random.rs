@@ -39,6 +39,7 @@ fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
         }
         11 => Key::Config(id(which)),
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
+        13 if detail % 2 == 0 => Key::RegistryLogin(swarm_types::RegistryLoginId::from_random([which; 16])),
         13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
         14 => Key::AuditRecord,
         16 => Key::Stack(Stack::id_of(NAMES[usize::from(which % 4)])),
@@ -101,6 +102,10 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
         Key::Certificate(id) => {
             let certificate = Certificate::new(id, NAMES[usize::from(detail % 4)].to_owned());
             Object::Certificate(Arc::new(Certificate { version, ..certificate }))
+        }
+        Key::RegistryLogin(id) => {
+            let login = swarm_state::RegistryLogin::new("a.example", None, swarm_types::RegistryAuth::of_helper("a"), Timestamp::default());
+            Object::RegistryLogin(Arc::new(swarm_state::RegistryLogin { id, ..login }))
         }
         Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
         Key::Stack(_) => Object::Stack(Arc::new(stack(NAMES[usize::from(which % 4)], detail))),

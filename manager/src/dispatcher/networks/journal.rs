@@ -100,7 +100,7 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
         match event.key {
             // A bind that one stack may write to concerns the tasks of all restricted stacks.
             Key::StackPolicy(_) if changes_restriction(event) => return None,
-            Key::Cluster => return None,
+            Key::Cluster | Key::RegistryLogin(_) => return None,
             Key::Service(id) if changes_stack(event) => nodes.extend(committed.state.tasks_of_service(id).filter_map(|task| task.node_id)),
             Key::Node(id) => {
                 let addr = |o: &Option<Object>| o.as_ref()?.as_node().and_then(|n| n.manager_addr.clone());

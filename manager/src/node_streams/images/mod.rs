@@ -50,7 +50,7 @@ impl NodeStreams {
     pub(super) async fn find_image(
         &self,
         caller: NodeId,
-        FindImageRequest { name, kind, grant }: FindImageRequest,
+        FindImageRequest { name, kind, grant, .. }: FindImageRequest,
     ) -> Result<FindImageResponse, CallError> {
         let state = self.store.state();
         let settings = SharingSettings::of(&state);
@@ -131,7 +131,7 @@ impl NodeStreams {
     pub(super) async fn fetch_image(
         &self,
         caller: NodeId,
-        FetchImageRequest { source, name, grant, part }: FetchImageRequest,
+        FetchImageRequest { source, name, grant, part, .. }: FetchImageRequest,
     ) -> Result<Body, CallError> {
         let state = self.store.state();
         let settings = SharingSettings::of(&state);
