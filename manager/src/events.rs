@@ -213,6 +213,8 @@ fn kind(key: Key) -> Option<&'static str> {
         | Key::PayloadVersion(_)
         | Key::RegistryLogin(_)
         | Key::Certificate(_)
+        | Key::AlertSettings
+        | Key::AlertLog
         | Key::ServiceHistory(_)
         | Key::User(_)
         | Key::BrowserSession(_)

@@ -145,6 +145,8 @@ impl Planner {
                     | Key::PayloadVersion(_)
                     | Key::RegistryLogin(_)
                     | Key::Certificate(_)
+                    | Key::AlertSettings
+                    | Key::AlertLog
                     | Key::ServiceHistory(_)
                     | Key::User(_)
                     | Key::BrowserSession(_)

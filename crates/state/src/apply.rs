@@ -154,6 +154,8 @@ impl State {
             Object::StackPolicy(policy) => require_free_name(self.access.policies.name_holder(policy).map(Key::StackPolicy)),
             Object::Cluster(_)
             | Object::Node(_)
+            | Object::AlertSettings(_)
+            | Object::AlertLog(_)
             | Object::PayloadVersion(_)
             | Object::RegistryLogin(_)
             | Object::Spec(_)
@@ -219,6 +221,8 @@ fn with_version(mut object: Object, index: u64) -> Object {
         Object::Config(config) => Arc::make_mut(config).version = version,
         Object::PayloadVersion(stored) => Arc::make_mut(stored).version = version,
         Object::Certificate(certificate) => Arc::make_mut(certificate).version = version,
+        Object::AlertSettings(settings) => Arc::make_mut(settings).version = version,
+        Object::AlertLog(log) => Arc::make_mut(log).version = version,
         Object::RegistryLogin(login) => Arc::make_mut(login).version = version,
         Object::StackPolicy(policy) => Arc::make_mut(policy).version = version,
         Object::Stack(stack) => Arc::make_mut(stack).version = version,

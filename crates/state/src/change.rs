@@ -1,8 +1,8 @@
 //! Defines the contents of a log entry (batches, changes, guards) and the conflicts that reject a batch.
 
 use crate::{
-    BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory, Stack, StackRevision,
-    Task, User, Volume, VolumeMove,
+    AlertLog, AlertSettings, BrowserSession, Certificate, Cluster, Network, Node, PayloadVersion, RegistryLogin, Service, ServiceHistory,
+    Stack, StackRevision, Task, User, Volume, VolumeMove,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -57,6 +57,8 @@ pub enum Object {
     Config(Arc<Config>),
     PayloadVersion(Arc<PayloadVersion>),
     Certificate(Arc<Certificate>),
+    AlertSettings(Arc<AlertSettings>),
+    AlertLog(Arc<AlertLog>),
     User(Arc<User>),
     RegistryLogin(Arc<RegistryLogin>),
     BrowserSession(Arc<BrowserSession>),
@@ -83,6 +85,8 @@ pub enum Key {
     Config(ConfigId),
     PayloadVersion(PayloadVersionId),
     Certificate(CertificateId),
+    AlertSettings,
+    AlertLog,
     User(UserId),
     RegistryLogin(RegistryLoginId),
     BrowserSession(BrowserSessionId),
@@ -113,6 +117,7 @@ pub enum Table {
     PayloadVersions,
     Stacks,
     Volumes,
+    Alerts,
     RegistryLogins,
 }
 
@@ -165,6 +170,8 @@ impl Object {
             Self::Config(c) => Key::Config(c.id),
             Self::PayloadVersion(v) => Key::PayloadVersion(v.id),
             Self::Certificate(c) => Key::Certificate(c.id),
+            Self::AlertSettings(_) => Key::AlertSettings,
+            Self::AlertLog(_) => Key::AlertLog,
             Self::User(u) => Key::User(u.api.id),
             Self::RegistryLogin(l) => Key::RegistryLogin(l.id),
             Self::BrowserSession(s) => Key::BrowserSession(s.id),
@@ -190,6 +197,8 @@ impl Object {
             Self::Config(c) => c.version,
             Self::PayloadVersion(v) => v.version,
             Self::Certificate(c) => c.version,
+            Self::AlertSettings(a) => a.version,
+            Self::AlertLog(a) => a.version,
             Self::User(u) => u.api.version,
             Self::RegistryLogin(l) => l.version,
             Self::BrowserSession(s) => s.version,
@@ -243,6 +252,7 @@ impl Key {
             Self::Config(_) => Table::Configs,
             Self::PayloadVersion(_) => Table::PayloadVersions,
             Self::Certificate(_) => Table::Certificates,
+            Self::AlertSettings | Self::AlertLog => Table::Alerts,
             Self::User(_) => Table::Users,
             Self::RegistryLogin(_) => Table::RegistryLogins,
             Self::BrowserSession(_) => Table::BrowserSessions,
@@ -275,6 +285,7 @@ impl Table {
             | Self::Stacks
             | Self::Volumes
             | Self::AuditLog => Release::FIRST,
+            Self::Alerts => Release::V0_2,
         }
     }
 }

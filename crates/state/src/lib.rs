@@ -16,6 +16,7 @@
 //! The crate has no clock, randomness or I/O.
 
 mod access;
+mod alerts;
 pub mod apply;
 mod audit_log;
 mod certificate;
@@ -38,6 +39,7 @@ pub mod view;
 mod volumes;
 
 pub use access::{AccessTables, BrowserSession, RegistryLogin, SessionIssuer, SessionStage, User};
+pub use alerts::{AlertChannel, AlertLog, AlertSettings, AlertTables, Notice, OpenAlert};
 pub use apply::{ApplyOutcome, Event};
 pub use audit_log::AuditLog;
 pub use certificate::*;

@@ -3,7 +3,7 @@
 //! The stream is a format byte followed by frames. A frame is a four-byte big-endian length and a MessagePack value with field names. The
 //! header comes first, then one frame per object, templates before their users. The object count in the header reveals truncation.
 
-use crate::{AccessTables, NewerState, Object, StackTables, State, VolumeTables};
+use crate::{AccessTables, AlertTables, NewerState, Object, StackTables, State, VolumeTables};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, mpsc};
@@ -53,6 +53,7 @@ impl State {
             configs,
             payload_versions,
             certificates,
+            alerts: AlertTables { settings: alert_settings, log: alert_log },
             access: AccessTables { users, sessions, policies, registry_logins, audit_log, stack_objects: _ },
             stacks: StackTables { stacks, revisions },
             volumes: VolumeTables { volumes, moves },
@@ -75,6 +76,8 @@ impl State {
             Section::new(configs.rows.len(), configs.rows.values(), Object::Config),
             Section::new(payload_versions.len(), payload_versions.values(), Object::PayloadVersion),
             Section::new(certificates.len(), certificates.values(), Object::Certificate),
+            Section::new(alert_settings.iter().len(), alert_settings.iter(), Object::AlertSettings),
+            Section::new(alert_log.iter().len(), alert_log.iter(), Object::AlertLog),
             Section::new(registry_logins.len(), registry_logins.values(), Object::RegistryLogin),
             Section::new(users.len(), users.values(), Object::User),
             Section::new(sessions.len(), sessions.values(), Object::BrowserSession),

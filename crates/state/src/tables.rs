@@ -3,8 +3,8 @@
 //! Iterators yield tasks, secrets and configs in an order that may differ between managers, and all other objects in id order.
 
 use crate::{
-    AccessTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task, TaskClass,
-    VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
+    AccessTables, AlertTables, Certificate, Cluster, Key, Network, Node, Object, PayloadVersion, Service, StackTables, Table, Task,
+    TaskClass, VersionContent, VolumeTables, claims, collections::named_table::NamedTable, payloads::PayloadTable, task_table::TaskTable,
 };
 use imbl::{OrdMap, OrdSet};
 use std::{net::IpAddr, sync::Arc};
@@ -35,6 +35,7 @@ pub struct State {
     pub(crate) networks: NamedTable<Network>,
     pub(crate) certificates: NamedTable<Certificate>,
     pub(crate) access: AccessTables,
+    pub(crate) alerts: AlertTables,
     pub(crate) stacks: StackTables,
     pub(crate) volumes: VolumeTables,
     /// The holder of each ingress port.
@@ -332,6 +333,11 @@ impl State {
     }
 
     #[must_use]
+    pub fn alerts(&self) -> &AlertTables {
+        &self.alerts
+    }
+
+    #[must_use]
     pub fn stacks(&self) -> &StackTables {
         &self.stacks
     }
@@ -369,6 +375,8 @@ impl State {
             Key::Config(id) => self.configs.rows.get(&id).cloned().map(Object::Config),
             Key::PayloadVersion(id) => self.payload_versions.get(&id).cloned().map(Object::PayloadVersion),
             Key::Certificate(id) => self.certificates.get(&id).cloned().map(Object::Certificate),
+            Key::AlertSettings => self.alerts.settings.clone().map(Object::AlertSettings),
+            Key::AlertLog => self.alerts.log.clone().map(Object::AlertLog),
             Key::RegistryLogin(id) => self.access.registry_logins.get(&id).cloned().map(Object::RegistryLogin),
             Key::User(id) => self.access.users.get(&id).cloned().map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.get(&id).cloned().map(Object::BrowserSession),
@@ -410,6 +418,8 @@ impl State {
             Object::Config(new) => self.configs.insert(new).map(Object::Config),
             Object::PayloadVersion(new) => self.payload_versions.insert(new.id, new).map(Object::PayloadVersion),
             Object::Certificate(new) => self.certificates.insert(new).map(Object::Certificate),
+            Object::AlertSettings(new) => self.alerts.settings.replace(new).map(Object::AlertSettings),
+            Object::AlertLog(new) => self.alerts.log.replace(new).map(Object::AlertLog),
             Object::RegistryLogin(new) => self.access.registry_logins.insert(new.id, new).map(Object::RegistryLogin),
             Object::User(new) => self.access.users.insert(new).map(Object::User),
             Object::BrowserSession(new) => self.access.sessions.insert(new.id, new).map(Object::BrowserSession),
@@ -475,6 +485,8 @@ impl State {
             Key::Config(id) => self.configs.remove(id).map(Object::Config),
             Key::PayloadVersion(id) => self.payload_versions.remove(&id).map(Object::PayloadVersion),
             Key::Certificate(id) => self.certificates.remove(&id).map(Object::Certificate),
+            Key::AlertSettings => self.alerts.settings.take().map(Object::AlertSettings),
+            Key::AlertLog => self.alerts.log.take().map(Object::AlertLog),
             Key::RegistryLogin(id) => self.access.registry_logins.remove(&id).map(Object::RegistryLogin),
             Key::User(id) => self.access.users.remove(&id).map(Object::User),
             Key::BrowserSession(id) => self.access.sessions.remove(&id).map(Object::BrowserSession),

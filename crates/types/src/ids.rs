@@ -138,6 +138,8 @@ id!(/// The record of the local volumes with one name.
     VolumeId);
 id!(/// One move of volumes between two nodes.
     VolumeMoveId);
+id!(/// A receiver of alerts.
+    AlertChannelId);
 id!(/// A task template, which the tasks of one service version share.
     SpecId);
 id!(/// One connection between an agent and a manager.

@@ -56,7 +56,7 @@ pub use payload::*;
 pub use registry_auth::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
-pub use responses::{backup, diagnosis, distribution, network_inspection, routes};
+pub use responses::{alerts, backup, diagnosis, distribution, network_inspection, routes};
 pub use service::*;
 pub use swarm::*;
 pub use task::*;

@@ -106,6 +106,8 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
         | Key::Spec(_)
         | Key::PayloadVersion(_)
         | Key::Certificate(_)
+        | Key::AlertSettings
+        | Key::AlertLog
         | Key::ServiceHistory(_)
         | Key::BrowserSession(_)
         | Key::Stack(_)
@@ -188,6 +190,8 @@ fn name_and_stack(object: &Object) -> (&str, Option<&str>) {
         | Object::Spec(_)
         | Object::PayloadVersion(_)
         | Object::Certificate(_)
+        | Object::AlertSettings(_)
+        | Object::AlertLog(_)
         | Object::ServiceHistory(_)
         | Object::BrowserSession(_)
         | Object::Stack(_)

@@ -38,6 +38,7 @@ fn key_of(ChangeSeed { kind, which, detail, .. }: ChangeSeed) -> Key {
             Key::PayloadVersion(swarm_types::PayloadVersionId { payload: id::<swarm_types::ConfigId>(1).into(), number: which.into() })
         }
         11 => Key::Config(id(which)),
+        12 if detail % 3 == 0 => [Key::AlertSettings, Key::AlertLog][usize::from(which % 2)],
         12 => Key::Certificate(swarm_types::CertificateId::from_random([which; 16])),
         13 if detail % 2 == 0 => Key::RegistryLogin(swarm_types::RegistryLoginId::from_random([which; 16])),
         13 => Key::StackPolicy(swarm_types::StackPolicyId::from_random([which; 16])),
@@ -107,6 +108,8 @@ fn change(state: &State, seed: ChangeSeed) -> Change {
             let login = swarm_state::RegistryLogin::new("a.example", None, swarm_types::RegistryAuth::of_helper("a"), Timestamp::default());
             Object::RegistryLogin(Arc::new(swarm_state::RegistryLogin { id, ..login }))
         }
+        Key::AlertSettings => Object::AlertSettings(Arc::default()),
+        Key::AlertLog => Object::AlertLog(Arc::default()),
         Key::StackPolicy(id) => Object::StackPolicy(Arc::new(swarm_types::access::StackPolicy::new(id, NAMES[usize::from(detail % 4)]))),
         Key::Stack(_) => Object::Stack(Arc::new(stack(NAMES[usize::from(which % 4)], detail))),
         Key::StackRevision(id) => Object::StackRevision(Arc::new(StackRevision {

@@ -1,5 +1,6 @@
 //! Defines the responses that are not stored objects.
 
+pub mod alerts;
 pub mod backup;
 pub mod diagnosis;
 pub mod distribution;

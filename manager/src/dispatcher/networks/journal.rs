@@ -126,6 +126,8 @@ fn affected_nodes(committed: &Committed) -> Option<Vec<NodeId>> {
             | Key::Config(_)
             | Key::PayloadVersion(_)
             | Key::Certificate(_)
+            | Key::AlertSettings
+            | Key::AlertLog
             | Key::ServiceHistory(_)
             | Key::User(_)
             | Key::BrowserSession(_)
