@@ -32,6 +32,7 @@ fn list_scenarios() -> Vec<Scenario> {
         operations::examples::scenarios,
         one_host::image_sharing::scenarios,
         workloads::scenarios,
+        operations::trouble::scenarios,
         data::scenarios,
         hosts::adoption::scenarios,
         proxy::scenarios,

@@ -7,4 +7,5 @@ pub(crate) mod examples;
 pub(crate) mod golden;
 pub(crate) mod metrics;
 pub(crate) mod recovery;
+pub(crate) mod trouble;
 pub(crate) mod upgrade;

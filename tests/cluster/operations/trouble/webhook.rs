@@ -1,0 +1,55 @@
+//! Receives alerts outside the hosts.
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+use std::{
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    sync::{Arc, Mutex},
+    thread,
+};
+use swarm_testkit::Testbed;
+
+pub(super) struct Webhook {
+    pub(super) url: String,
+    /// Oldest first.
+    alerts: Arc<Mutex<Vec<Value>>>,
+}
+
+impl Webhook {
+    /// Serves until the process of the scenario ends.
+    pub(super) fn start(testbed: &Testbed) -> Result<Self> {
+        let listener = testbed.run_outside(|| Ok(TcpListener::bind((testbed.outside_address(), 0))?))?;
+        let webhook = Self { url: format!("http://{}/alerts", listener.local_addr()?), alerts: Arc::default() };
+        let alerts = Arc::clone(&webhook.alerts);
+        thread::spawn(move || {
+            for stream in listener.incoming() {
+                match stream.map_err(Into::into).and_then(receive) {
+                    Ok(received) => alerts.lock().expect("no thread panics").extend(received),
+                    Err(error) => println!("the webhook has lost a request: {error:#}"),
+                }
+            }
+        });
+        Ok(webhook)
+    }
+
+    /// Returns null if no alert had the key.
+    pub(super) fn last_state(&self, key: &Value) -> Value {
+        let alerts = self.alerts.lock().expect("no thread panics");
+        alerts.iter().rfind(|alert| alert["Key"] == *key).map(|alert| alert["State"].clone()).unwrap_or_default()
+    }
+}
+
+fn receive(stream: TcpStream) -> Result<Vec<Value>> {
+    let mut reader = BufReader::new(stream);
+    let mut length = None;
+    for line in reader.by_ref().lines() {
+        match line?.to_lowercase().as_str() {
+            "" => break,
+            line => length = length.or(line.strip_prefix("content-length: ").and_then(|text| text.parse().ok())),
+        }
+    }
+    let mut message: Value = serde_json::from_reader(reader.by_ref().take(length.context("the request has no length")?))?;
+    reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")?;
+    Ok(serde_json::from_value(message["Alerts"].take())?)
+}
