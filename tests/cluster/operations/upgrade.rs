@@ -15,7 +15,9 @@ use serde_json::json;
 use swarm_testkit::{AgentOptions, Cluster, Process, SLEEP, Testbed, WEB_1, bin_dir, run_with_timeout};
 use swarm_tests::networks::{get_from, task_endpoints};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
-use swarm_tests::services::{create, expect_failure, service, swarm_stdout, update};
+use swarm_tests::services::{
+    create, expect_failure, remove, service, swarm_stdout, update, wait_for_container, wait_for_no_containers, wait_for_replacement,
+};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, task_containers_on};
 
 use crate::faults::failover::writer::{WriteRecorder, config_names, expect_on_all_managers};
@@ -30,6 +32,8 @@ const NEW_BUILD: &str = "new-build";
 /// The link from a host's directory to its installed build.
 const INSTALLED_BUILD: &str = "installed-build";
 const PUBLISHED_PORT: u16 = 8080;
+/// The names and the flags of the services with a volume.
+const DATA_SERVICES: [(&str, &str); 2] = [("sticky", "--sticky-volumes"), ("unlabelled", "")];
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
 const CHECKS: &[Check<Cluster>] = &[
@@ -68,6 +72,10 @@ fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     swarm_stdout(cluster, "network create --driver overlay front")?;
     create(cluster, &format!("--name steady --mode global --network front --publish {PUBLISHED_PORT}:8080 {WEB_1}"))?;
     cluster.wait_running("steady", HOSTS.into(), TIMEOUT)?;
+    for (name, flags) in DATA_SERVICES {
+        create(cluster, &format!("--name {name} {flags} --mount src={name},dst=/data --constraint node.role==worker {SLEEP}"))?;
+        wait_for_container(cluster, name)?.exec(cluster, &["touch", "/data/table"])?;
+    }
     let containers = task_containers_on(cluster, 1..=HOSTS)?;
     create(cluster, &format!("--name changing --mode global --network front --update-parallelism 0 {SLEEP}"))?;
     cluster.wait_running("changing", HOSTS.into(), TIMEOUT)?;
@@ -80,7 +88,20 @@ fn containers_and_writes_survive(cluster: &Cluster) -> Result<()> {
     update_service(cluster, "upgraded")?;
     expect_on_all_managers(cluster, &recorder.names())?;
     expect_overlay_traffic(cluster)?;
-    expect_no_restarts(cluster, &containers)
+    expect_no_restarts(cluster, &containers)?;
+    DATA_SERVICES.iter().try_for_each(|(name, _)| expect_adopted_data(cluster, name))
+}
+
+/// The volume of a stopped service outlasts a prune, and its next task returns to it.
+fn expect_adopted_data(cluster: &Cluster, name: &str) -> Result<()> {
+    let old = wait_for_container(cluster, name)?;
+    swarm_stdout(cluster, &format!("service scale --detach {name}=0"))?;
+    wait_for_no_containers(cluster, &[name], TIMEOUT)?;
+    cluster.docker(old.host, &["container", "prune", "--force"])?.ok()?;
+    cluster.docker(old.host, &["volume", "prune", "--force"])?.ok()?;
+    swarm_stdout(cluster, &format!("service scale --detach {name}=1"))?;
+    wait_for_replacement(cluster, name, &old)?.exec(cluster, &["ls", "/data/table"])?;
+    remove(cluster, &[name])
 }
 
 /// Sends requests to the published port of each host in turn while `action` runs. Fails if one of them fails.
