@@ -16,7 +16,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     // These addresses do not fit into a UDP response.
     zone.add_service(["web"], &[address(2)], &(10..100).map(address).collect::<Vec<_>>());
     zone.add_task(["web.1"], &[address(10), "fd00::a".parse().expect("an address")], true);
-    let client = |forward| Arc::new(Client { networks: vec![NETWORK.to_owned()], forward });
+    let client = |forward| Arc::new(Client { networks: vec![NETWORK.to_owned()], forward, ..Client::default() });
     let clients = HashMap::from([(address(3), client(Forward::Host)), (address(4), client(Forward::Disabled(false)))]);
     Tables { zones: HashMap::from([(NETWORK.to_owned(), Arc::new(zone))]), clients: HashMap::from([(NETWORK.to_owned(), clients)]) }
 });

@@ -192,6 +192,7 @@ fn zone(table: &NetworkTable, avoided: &AvoidedPeers) -> Zone {
 
 fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<IpAddr>>) -> Tables {
     let mut clients = HashMap::<String, HashMap<IpAddr, Arc<Client>>>::new();
+    let mut served = ServedNames::new();
     for (client_id, endpoints) in local_clients(member.node, &member.view) {
         let servers = match client_id {
             ClientId::Task(task) => member.name_servers.get(&task),
@@ -200,8 +201,9 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
         let forward = forward(&endpoints, servers);
         // Tasks do not reach each other on the ingress network, so its names would only hide those of the upstream servers.
         let named = endpoints.iter().filter(|endpoint| !endpoint.table.network.ingress);
-        let networks = named.map(|endpoint| endpoint.table.network.id.to_string()).collect();
-        let client = Arc::new(Client { networks, forward });
+        let networks = named.clone().map(|endpoint| endpoint.table.network.id.to_string()).collect();
+        let own_names = own_names(&Vec::from_iter(named), &mut served);
+        let client = Arc::new(Client { networks, forward, own_names });
         for endpoint in endpoints {
             let clients = clients.entry(endpoint.table.network.id.to_string()).or_default();
             clients.extend(endpoint.addresses.iter().map(|address| (*address, Arc::clone(&client))));
@@ -210,9 +212,42 @@ fn tables(member: &MemberConfig, zones: &Zones, servers: &BTreeMap<String, Vec<I
     Tables { zones: zones.iter().map(|(id, (_, zone))| (id.to_string(), Arc::clone(zone))).collect(), clients }
 }
 
+/// Caches the names on each network that lead to a task in service.
+type ServedNames = HashMap<NetworkId, HashSet<String>>;
+
+/// Maps the names of a task's service to the task itself, as long as they lead to no task in service. Otherwise a health check that uses
+/// such a name could never pass for the first task. A sidecar has the addresses of its primary, and so gets the same answers.
+fn own_names(endpoints: &[&ClientEndpoint<'_>], served: &mut ServedNames) -> HashMap<String, Vec<IpAddr>> {
+    let mut names = HashMap::new();
+    if endpoints.iter().all(|endpoint| endpoint.in_service) {
+        return names;
+    }
+    for ClientEndpoint { table, addresses, service, .. } in endpoints.iter().copied() {
+        for name in service.iter().flat_map(|id| service_names(table, *id)) {
+            names.entry(name).or_insert_with(|| addresses.to_vec());
+        }
+    }
+    for table in endpoints.iter().map(|endpoint| endpoint.table) {
+        let served = served.entry(table.network.id).or_insert_with(|| {
+            let serving = table.endpoints.values().filter(|endpoint| endpoint.in_service).filter_map(|endpoint| endpoint.service);
+            BTreeSet::from_iter(serving).into_iter().flat_map(|id| service_names(table, id)).collect()
+        });
+        names.retain(|name, _| !served.contains(name));
+    }
+    names
+}
+
+/// Returns the name and the aliases in lower case, each also with the name of the network.
+fn service_names(table: &NetworkTable, id: ServiceId) -> impl Iterator<Item = String> {
+    let names = table.services.get(&id).into_iter().flat_map(|service| std::iter::once(&service.name).chain(&service.aliases));
+    names.flat_map(|name| [name.clone(), format!("{name}.{}", table.network.name)]).map(|name| name.to_ascii_lowercase())
+}
+
 struct ClientEndpoint<'a> {
     table: &'a NetworkTable,
     addresses: &'a [IpAddr],
+    service: Option<ServiceId>,
+    in_service: bool,
 }
 
 /// A DNS client. A standalone container has one task id per network, so its name identifies it.
@@ -230,7 +265,12 @@ fn local_clients(node: NodeId, view: &NetworkView) -> BTreeMap<ClientId<'_>, Vec
     for table in tables {
         for endpoint in table.endpoints.values().filter(|endpoint| endpoint.node == node) {
             let client_id = if endpoint.service.is_some() { ClientId::Task(endpoint.task) } else { ClientId::Container(&endpoint.name) };
-            clients.entry(client_id).or_default().push(ClientEndpoint { table, addresses: &endpoint.addresses });
+            clients.entry(client_id).or_default().push(ClientEndpoint {
+                table,
+                addresses: &endpoint.addresses,
+                service: endpoint.service,
+                in_service: endpoint.in_service,
+            });
         }
     }
     clients

@@ -107,6 +107,24 @@ fn zones_match_the_table_and_only_local_tasks_are_clients() {
 }
 
 #[test]
+fn a_starting_task_gets_its_own_address_for_its_service_until_another_task_serves() {
+    let own_names = |serving: u8| {
+        let edit = |table: &mut NetworkTable| {
+            let row = |(id, old): (&TaskId, &Arc<NetworkEndpoint>)| {
+                (*id, NetworkEndpoint { in_service: *id == task(serving), ..(**old).clone() })
+            };
+            table.endpoints = table.endpoints.iter().map(row).collect();
+        };
+        BTreeMap::from_iter(client(&tables_of(&member(vec![table(1, "net", 2, edit)], &[])), 1).own_names)
+    };
+    assert_eq!(
+        own_names(0),
+        BTreeMap::from(["web", "web.net", "www", "www.net"].map(|name| (name.to_owned(), vec![address("10.0.1.11")])))
+    );
+    assert_eq!([own_names(1).len(), own_names(2).len()], [0, 0]);
+}
+
+#[test]
 fn service_names_take_precedence_over_task_aliases() {
     let named = |table: &mut NetworkTable| {
         let task_aliases = |n: &str| ["c0ffee", n, "WEB", "shared"].map(str::to_owned).to_vec();

@@ -128,7 +128,8 @@ fn resolve_locally(tables: &Tables, client: &Client, query: &Query, records_max:
         return Some(owner.map_or(LocalAnswer::NxDomain, |owner| LocalAnswer::Records(vec![record(query, RData::PTR(PTR(owner)))])));
     }
     let name = text(query.name())?;
-    let mut addresses = find(tables.zones_of(client), &name)?.to_vec();
+    let own = client.own_names.get(&name).map(Vec::as_slice);
+    let mut addresses = own.or_else(|| find(tables.zones_of(client), &name))?.to_vec();
     let kind = query.query_type();
     addresses.retain(|address| match address {
         IpAddr::V4(_) => matches!(kind, RecordType::A | RecordType::ANY),

@@ -214,8 +214,8 @@ impl ServerState {
         let decision = match origin {
             // The embedded resolver knows the container's other networks and its upstream servers.
             QueryOrigin::Container(Redirect { resolver: EMBEDDED_RESOLVER, .. }, container) => {
-                let networks = tables.client(network, source).map(|client| client.networks.clone()).unwrap_or_default();
-                match decide_for(&tables, Some(&Client { networks, forward: Forward::Host }), bytes, transport, rand::random()) {
+                let client = Client { forward: Forward::Host, ..tables.client(network, source).cloned().unwrap_or_default() };
+                match decide_for(&tables, Some(&client), bytes, transport, rand::random()) {
                     Decision::ForwardToHost => return self.forward(source, bytes, ForwardTarget::Embedded(container.clone())),
                     decision => decision,
                 }

@@ -32,7 +32,9 @@ fn tables() -> Tables {
     back.add_service(["web"], &ips(&["10.0.2.2"]), &ips(&["10.0.2.9"]));
     back.add_service(["empty"], &[], &[]);
     back.add_task(["db.1.jkl"], &ips(&["10.0.2.3", "fd00:2::3"]), true);
-    let client = |networks: &[&str], forward| Arc::new(Client { networks: networks.iter().map(|id| (*id).into()).collect(), forward });
+    let client = |networks: &[&str], forward| {
+        Arc::new(Client { networks: networks.iter().map(|id| (*id).into()).collect(), forward, ..Client::default() })
+    };
     let both = client(&["n1", "n2"], Forward::Host);
     let servers = Forward::Servers(vec!["192.0.2.53:53".parse().expect("an address"), "10.0.2.77:53".parse().expect("an address")]);
     Tables {
@@ -92,6 +94,15 @@ fn names_resolve_to_vips_or_to_tasks_in_service() {
 }
 
 #[test]
+fn the_own_names_of_a_client_hide_those_of_its_zones() {
+    let client = Client { networks: vec!["n1".into()], own_names: [("web".into(), ips(&["10.0.1.5"]))].into(), ..Client::default() };
+    let query = question("WEB", RecordType::A).to_vec().expect("a message");
+    let Decision::Reply(bytes) = super::answer::decide_for(&tables(), Some(&client), &query, Transport::Udp, 7) else { panic!("no reply") };
+    let answers = Message::from_vec(&bytes).expect("a reply").answers;
+    assert_eq!(Vec::from_iter(answers.iter().map(|record| record.data.to_string())), ["10.0.1.5"]);
+}
+
+#[test]
 fn only_the_networks_of_the_client_are_seen() {
     assert_eq!(resolve("n2", "10.0.2.9", "www", RecordType::A), "NoError 10.0.1.2");
     assert_eq!(resolve("n2", "10.0.2.9", "web", RecordType::A), "NoError 10.0.1.2");
@@ -133,7 +144,7 @@ fn reverse_lookups_return_names() {
 fn an_internal_client_cannot_resolve_external_names() {
     for (go_on, expected) in [(false, "NXDomain"), (true, "ServFail")] {
         let mut tables = tables();
-        let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Disabled(go_on) });
+        let client = Arc::new(Client { networks: vec!["n1".into()], forward: Forward::Disabled(go_on), ..Client::default() });
         tables.clients.insert("n1".into(), HashMap::from([(ip("10.0.1.9"), client)]));
         let query = question("example.com", RecordType::A).to_vec().expect("a message");
         let Decision::Reply(reply) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) else { panic!("no reply") };
@@ -180,7 +191,7 @@ fn large_tables(count: u32) -> Tables {
     let mut zone = Zone::new("crowd", vec!["10.0.0.0/8".parse().expect("a subnet")]);
     let addresses: Vec<_> = (1..=count).map(|n| IpAddr::V4((0x0a00_0000 + n).into())).collect();
     zone.add_service(["many"], &[], &addresses);
-    let client = Arc::new(Client { networks: vec!["n".into()], forward: Forward::Host });
+    let client = Arc::new(Client { networks: vec!["n".into()], forward: Forward::Host, ..Client::default() });
     Tables {
         zones: HashMap::from([("n".into(), Arc::new(zone))]),
         clients: HashMap::from([("n".into(), HashMap::from([(ip("10.0.0.1"), client)]))]),
@@ -268,7 +279,7 @@ fn random_tables(tasks: &[Task], dnsrr: bool) -> Tables {
         }
         zones.insert(network.to_string(), Arc::new(zone));
     }
-    let client = Arc::new(Client { networks: vec!["0".into(), "1".into()], forward: Forward::Host });
+    let client = Arc::new(Client { networks: vec!["0".into(), "1".into()], forward: Forward::Host, ..Client::default() });
     Tables { zones, clients: HashMap::from([("0".into(), HashMap::from([(ip("10.0.0.1"), client)]))]) }
 }
 
@@ -355,7 +366,7 @@ proptest! {
         let mut tables = tables();
         let server = SocketAddr::from((last, 53));
         let inside = SocketAddr::from(([10, 0, 1, last[3]], 53));
-        let client = Client { networks: vec!["n1".into()], forward: Forward::Servers(vec![inside, server]) };
+        let client = Client { networks: vec!["n1".into()], forward: Forward::Servers(vec![inside, server]), ..Client::default() };
         tables.clients.insert("n1".into(), HashMap::from([(ip("10.0.1.9"), Arc::new(client))]));
         let query = question("example.com", RecordType::A).to_vec().expect("a message");
         if let Decision::ForwardTo(servers) = decide(&tables, "n1", ip("10.0.1.9"), &query, Transport::Udp, 0) {

@@ -130,6 +130,9 @@ pub struct Client {
     /// Network ids in lookup order.
     pub networks: Vec<String>,
     pub forward: Forward,
+    /// Lower-case names that only this client resolves in this way. They hide those of the zones.
+    #[serde(default)]
+    pub own_names: HashMap<String, Vec<IpAddr>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

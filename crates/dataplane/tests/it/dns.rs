@@ -49,7 +49,7 @@ impl DnsFixture {
         let mut zone = Zone::new("front", vec!["10.0.0.0/16".parse().expect("a subnet")]);
         let tasks: Vec<_> = (0..count).map(|task| IpAddr::V4(Ipv4Addr::from(u32::from(ONE) + task))).collect();
         zone.add_service(["web"], &[VIP.into()], &tasks);
-        let client = Arc::new(Client { networks: vec![NET.into()], forward });
+        let client = Arc::new(Client { networks: vec![NET.into()], forward, ..Client::default() });
         self.server.publish(Tables {
             zones: HashMap::from([(NET.into(), Arc::new(zone))]),
             clients: HashMap::from([(NET.into(), HashMap::from([(ONE.into(), client)]))]),
