@@ -22,6 +22,6 @@ pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed, plan_rollback, repository_of, stack_history,
     stack_source,
 };
-pub use order::{OrderError, deploy_order};
+pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use service_history::{diff_service_revisions, restored_spec};

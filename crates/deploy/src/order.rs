@@ -3,8 +3,10 @@
 //! A *migration* is a job that a service awaits with `service_completed_successfully`. The migrations and their dependencies go first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_state::{State, Task};
 use swarm_types::{
     ServiceSpec,
+    access::stack_of,
     deploy::{Dependency, DependencyCondition, StackServiceSpec},
     sidecar::primary_name,
 };
@@ -45,6 +47,19 @@ pub fn deploy_order(services: &[StackServiceSpec]) -> Result<Vec<usize>, OrderEr
     let graph = DependencyGraph::new(services.iter().map(|service| (&service.spec, &service.depends_on[..])));
     order.sort_by_key(|index| !graph.goes_first(&services[*index].spec.name));
     Ok(order)
+}
+
+/// Whether the task is a sidecar that depends on the health of its primary. The agent then orders the two containers at each start.
+#[must_use]
+pub fn awaits_healthy_primary(state: &State, task: &Task) -> bool {
+    let find_condition = || {
+        let spec = &task.primary().and(task.service_id).and_then(|id| state.service(id))?.current.spec;
+        let primary = primary_name(&spec.labels)?;
+        let stack = state.stacks().named(stack_of(&spec.labels)?)?;
+        let deployed = state.stacks().revision(stack.deployment.target)?.service(&spec.name)?;
+        Some(deployed.depends_on.iter().find(|entry| entry.service == primary)?.condition)
+    };
+    find_condition() == Some(DependencyCondition::Healthy)
 }
 
 fn resolve_dependencies(services: &[StackServiceSpec]) -> Result<Vec<BTreeSet<usize>>, OrderError> {
@@ -131,7 +146,8 @@ impl<'a> DependencyGraph<'a> {
 
     /// Returns what a service waits for: its dependencies, and every migration unless it goes first.
     ///
-    /// A sidecar waits with its primary and never for it, because the new tasks of the primary wait for their sidecars.
+    /// A sidecar waits with its primary and never for it, because the new tasks of the primary wait for their sidecars. See
+    /// [`awaits_healthy_primary`].
     pub(crate) fn prerequisites(&self, name: &str) -> impl Iterator<Item = (&'a str, DependencyCondition)> {
         let primary = self.primaries.get(name).copied();
         let declared = [Some(name), primary].map(|name| self.declared.get(name?).copied()).into_iter().flatten().flatten();

@@ -421,6 +421,9 @@ pub struct Task {
     /// Whether this is an extra task of a canary. Its slot counts as no replica.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub canary: bool,
+    /// Whether the task gets no new connections, because an update replaces one of its sidecars.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_sidecar: bool,
     /// Read it with [`Task::deferred_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_stop: Option<DeferredStop>,
@@ -548,6 +551,7 @@ impl Task {
             replaced: false,
             by_update: false,
             canary: false,
+            awaits_sidecar: false,
             deferred_stop: None,
             running_since: None,
             generic_resources: ThinVec::new(),
@@ -575,6 +579,12 @@ impl Task {
     /// Whether DNS, the load balancers and the proxies send new connections to the task.
     #[must_use]
     pub fn is_in_service(&self) -> bool {
+        self.can_serve() && !self.awaits_sidecar
+    }
+
+    /// Like [`Self::is_in_service`], regardless of the sidecars.
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
         self.status.state == TaskState::Running
             && self.status.container_status.as_ref().is_none_or(|container| !container.has_exited)
             && (self.desired_state <= TaskState::Complete || self.deferred_stop() == Some(DeferredStop::Serving))

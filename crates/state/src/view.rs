@@ -51,6 +51,7 @@ impl Task {
             networks_attachments: Vec::new(),
             generic_resources: self.generic_resources.to_vec(),
             job_iteration: self.job_iteration,
+            explanation: String::new(),
         }
     }
 

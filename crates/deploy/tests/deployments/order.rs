@@ -1,5 +1,5 @@
 use crate::world::{World, parse};
-use swarm_deploy::{deploy_order, stack_deployment};
+use swarm_deploy::{awaits_healthy_primary, deploy_order, stack_deployment};
 use swarm_types::deploy::{
     Outcome,
     RollbackScope::{Service, Stack},
@@ -26,6 +26,9 @@ fn a_sidecar_is_deployed_with_its_primary() {
     world.run_until(|world| world.images() != "db=slow");
     assert_eq!(world.images(), "db=slow log=1 shop_web=slow");
     assert_eq!(world.finish(), "succeeded");
+    let awaits_health = |world: &World| world.state.tasks().filter(|task| awaits_healthy_primary(&world.state, task)).count();
+    assert_eq!(awaits_health(&world), 3);
+    assert_eq!(awaits_health(&World::deployed("log=1 beside:web started:shop_web; shop_web=1")), 0);
     let cycle = deploy_order(&parse("log=1 beside:web; shop_web=1 started:log")).unwrap_err();
     assert_eq!(cycle.to_string(), "depends_on has a cycle: log -> shop_web -> log");
 }

@@ -135,6 +135,8 @@ mod tests {
             awaits_volumes: false,
             exclusive_data: [].into(),
             start_priority: Default::default(),
+            is_job: false,
+            awaits_healthy_primary: false,
         }
     }
 

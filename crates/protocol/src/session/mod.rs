@@ -324,6 +324,12 @@ pub struct AssignedTask {
     pub exclusive_data: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub start_priority: StartPriority,
+    /// The desired state `ready` does not tell this.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_job: bool,
+    /// The sidecar starts only after the container of its primary has passed a health check.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub awaits_healthy_primary: bool,
 }
 
 /// Orders the containers that wait for a busy engine.

@@ -1,8 +1,8 @@
 //! Defines tasks, which are single attempts to run a container, and the state transitions that each actor may perform.
 
 use crate::{
-    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default, limits::truncate_status_text,
-    text_enum::text_enum,
+    GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp, Version, is_default,
+    limits::truncate_status_text, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +106,9 @@ pub struct Task {
     /// Only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
+    /// A sentence on what the status knows beyond Docker's error. Docker does not have this field.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub explanation: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -122,6 +125,35 @@ pub struct TaskStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_status: Option<ContainerStatus>,
     pub port_status: PortStatus,
+    /// Docker does not have this field. Few tasks have one, so it is boxed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Box<TaskCause>>,
+}
+
+/// The facts that Docker's error of a task omits.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TaskCause {
+    /// The container ended because its engine or its host stopped.
+    #[serde(skip_serializing_if = "is_default")]
+    pub engine_stopped: bool,
+    /// The kernel killed a process of the container for lack of memory.
+    #[serde(rename = "OOMKilled", skip_serializing_if = "is_default")]
+    pub oom_killed: bool,
+    /// What the last failed health check printed. It is as private as the log of the task.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub health_output: String,
+    /// What a pending task and its sidecars lack on the suitable node that lacks least.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shortage: Resources,
+}
+
+impl TaskCause {
+    /// Returns `None` if no fact is set.
+    #[must_use]
+    pub fn into_field(self) -> Option<Box<Self>> {
+        (!is_default(&self)).then(|| Box::new(self))
+    }
 }
 
 impl TaskStatus {
@@ -139,7 +171,8 @@ impl TaskStatus {
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
         let container = self.container_status.as_mut().map(|container| &mut container.container_id);
-        [&mut self.message, &mut self.err].into_iter().chain(container).for_each(truncate_status_text);
+        let output = self.cause.as_mut().map(|cause| &mut cause.health_output);
+        [&mut self.message, &mut self.err].into_iter().chain(container).chain(output).for_each(truncate_status_text);
     }
 }
 

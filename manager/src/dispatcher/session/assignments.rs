@@ -177,7 +177,10 @@ impl SentAssignments {
         let mut removal = EndpointsRemoved { networks: BTreeSet::new(), index: 0 };
         let mut tasks = Vec::new();
         for task in desired.values_mut() {
-            let serves = task.recorded_state == TaskState::Running && task.attachments.iter().any(|a| a.node_local.is_none());
+            // A sidecar may serve the connections of its primary, which leaves the load balancer for the sidecar's update.
+            let primary = task.primary.and_then(|id| state.task(id)).filter(|primary| primary.awaits_sidecar);
+            let serves =
+                task.recorded_state == TaskState::Running && (primary.is_some() || task.attachments.iter().any(|a| a.node_local.is_none()));
             if !serves || task.desired_state <= TaskState::Complete || self.drained.contains(&task.id) {
                 continue;
             }
@@ -192,12 +195,14 @@ impl SentAssignments {
             task.desired_state = TaskState::Running;
             if self.withheld.insert(task.id) {
                 removal.networks.extend(task.attachments.iter().map(|a| a.network));
-                removal.networks.extend(cursor.proxy.tasks.contains_key(&task.id).then_some(*PROXY_NETWORK));
+                removal.networks.extend(primary.iter().flat_map(|primary| &primary.attachments).map(|a| a.network));
+                let routed = primary.map_or(task.id, |primary| primary.id);
+                removal.networks.extend(cursor.proxy.tasks.contains_key(&routed).then_some(*PROXY_NETWORK));
                 removal.index = removal.index.max(version);
                 tasks.push(task.id);
             }
         }
-        // A sidecar may serve the connections of its primary.
+        // A sidecar also waits for the drain of its primary.
         for task in desired.values_mut().filter(|task| task.primary.is_some_and(|primary| self.withheld.contains(&primary))) {
             let unsent = if task.recorded_state == TaskState::Running { TaskState::Running } else { task.desired_state };
             task.desired_state = self.tasks.get(&task.id).map_or(unsent, |(sent, _)| *sent);
@@ -263,6 +268,8 @@ fn assigned(state: &State, task: &Task) -> AssignedTask {
         awaits_volumes: swarm_planner::awaits_volumes(state, task),
         exclusive_data: swarm_planner::exclusive_data(state, task),
         start_priority: super::start_priority::choose_start_priority(state, task),
+        is_job: task.job_iteration.is_some(),
+        awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
     }
 }
 

@@ -416,6 +416,7 @@ fn handle_report(node_id: NodeId, message: FromAgent, outbox: &mut Outbox) -> Re
             for StatusReport { status, .. } in &mut reports {
                 replace_control(&mut status.message);
                 replace_control(&mut status.err);
+                status.cause.iter_mut().for_each(|cause| replace_control(&mut cause.health_output));
             }
             outbox.report(seq, reports);
             Ok(())

@@ -103,6 +103,27 @@ async fn a_task_stops_after_every_node_confirmed_its_removal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_updated_sidecar_stops_after_its_primary_has_left_the_load_balancer() {
+    let world = world().await;
+    two_tasks_on_a_network(&world).await;
+    let stored = |n: u8| Task::clone(world.store.state().task(TaskId::from_random([n; 16])).expect("is stored"));
+    let mut sidecar = Task { primary: Some(Box::new(stored(1).id)), ..task(3, node(1)) };
+    sidecar.status.state = TaskState::Running;
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(sidecar))]).await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    let first = agent.receive_assignment().await;
+    agent.send(FromAgent::Applied { generation: first.generation }).await;
+    let changed = [Task { awaits_sidecar: true, ..stored(1) }, Task { desired_state: TaskState::Shutdown, ..stored(3) }];
+    put(&world.store, Actor::Planner, changed.map(|task| Object::Task(Arc::new(task))).into()).await;
+    let change = agent.receive_assignment().await;
+    assert_eq!(change.tasks, []);
+    assert_eq!(endpoints(&change).iter().map(|e| e.in_service).collect::<Vec<_>>(), [false]);
+    agent.send(FromAgent::Applied { generation: change.generation }).await;
+    let stop = agent.receive_assignment().await;
+    assert_eq!(stop.tasks.iter().map(|t| (t.id, t.desired_state)).collect::<Vec<_>>(), [(stored(3).id, TaskState::Shutdown)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_drains_share_one_request() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
