@@ -15,8 +15,8 @@ use std::{
 use swarm_protocol::{AssignedTask, NetworkView, SharedSpec, TaskAttachment, restriction::Restriction};
 use swarm_template::{Functions, Limits, Struct, Value};
 use swarm_types::{
-    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform, PortConfig,
-    PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
+    ContainerSpec, Driver, ENGINE_NETWORKS, GenericResource, HealthConfig, Mount, MountType, NetworkId, NodeDevice, NodeId, Platform,
+    PortConfig, PublishMode, RegistryAuth, ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
@@ -143,6 +143,10 @@ impl ContainerConfig {
         TemplateContext::new(task, shared, node_id, node).expand(&mut spec)?;
         spec.mounts.iter().try_for_each(check_mount)?;
         spec.env.extend(resource_variables(&task.generic_resources));
+        // The check of an image probes its server, which a job does not start.
+        if task.is_job && spec.healthcheck.iter().all(swarm_types::is_default) {
+            spec.healthcheck = Some(HealthConfig { test: vec!["NONE".to_owned()], ..HealthConfig::default() });
+        }
         Ok(Self {
             task_id: task.id,
             node_id,

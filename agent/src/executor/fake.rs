@@ -117,7 +117,11 @@ impl<H: Hooks> FakeEngine<H> {
 
     /// Lets the process of a container exit on its own.
     pub fn exit(&self, task: TaskId, exit_code: i64, error: String) {
-        self.change(task, Some(Phase::Exited(ExitStatus { exit_code, error })), ContainerEventKind::Died { exit_code });
+        self.change(
+            task,
+            Some(Phase::Exited(ExitStatus { exit_code, error, ..ExitStatus::default() })),
+            ContainerEventKind::Died { exit_code },
+        );
     }
 
     /// Makes the engine unreachable, which closes its event streams, or reachable again.
@@ -242,7 +246,7 @@ impl<H: Hooks> Executor for FakeEngine<H> {
             let task = task_of(id)?;
             let mut state = self.begin(Operation::Stop, task).await?;
             if let Some(phase @ Phase::Running(_)) = state.containers.get_mut(&task) {
-                *phase = Phase::Exited(ExitStatus { exit_code: SIGTERM_EXIT_CODE, error: String::new() });
+                *phase = Phase::Exited(ExitStatus { exit_code: SIGTERM_EXIT_CODE, ..ExitStatus::default() });
                 state.finish(Operation::Stop, task, ContainerEventKind::Died { exit_code: SIGTERM_EXIT_CODE });
             }
             Ok(())

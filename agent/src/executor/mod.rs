@@ -208,6 +208,8 @@ pub enum Phase {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunningStatus {
     pub health: Health,
+    /// What the last check of an unhealthy container printed.
+    pub health_output: String,
     pub pid: i64,
     /// The published host ports, including those that the engine chose.
     pub ports: Vec<PortConfig>,
@@ -219,6 +221,17 @@ pub struct ExitStatus {
     pub exit_code: i64,
     /// The engine's error message; usually empty.
     pub error: String,
+    pub oom_killed: bool,
+    /// `None` if the engine shows no sign that the program was asked to end.
+    pub stopped_by: Option<StopOrigin>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopOrigin {
+    /// The container did not outlive its engine or its host.
+    Engine,
+    /// A client of the engine sent a signal, as `docker stop` does. The executor checks this only for the exit code 0.
+    Client,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

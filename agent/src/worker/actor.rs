@@ -150,6 +150,7 @@ impl Actor {
                 image_ready: progress.image == ImageState::EnsuredWith(self.registry_auth()),
                 start_blocked: !directive.may_start,
                 has_assignment,
+                is_job: self.template.as_ref().is_some_and(|(task, _)| task.is_job),
             };
             match directive.role.step(&self.record, &input) {
                 Action::Wait if self.is_reload_due(&progress) => self.reload(&mut progress).await,
@@ -318,7 +319,7 @@ impl Actor {
         let stop = async {
             // An unhealthy task gets new requests until it has ended.
             if !self.record.unhealthy {
-                wait_for_requests(&*executor, &self.context.networks, self.id, since, grace).await;
+                wait_for_requests(&*executor, &self.context.networks, self.id, self.record.primary, since, grace).await;
             }
             executor.stop(&id, grace).await
         };

@@ -1,10 +1,12 @@
 //! The persistent record of one task: its status, and the data needed to stop its container without the template.
 
-use crate::executor::{Container, ContainerId, Health, Phase, container_config};
+use crate::executor::{Container, ContainerId, Health, Phase, StopOrigin, container_config};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{AssignedTask, SharedSpec};
-use swarm_types::{ContainerStatus, NodeId, PortProtocol, PortStatus, TaskId, TaskState, TaskStatus, Timestamp, host_access::held_devices};
+use swarm_types::{
+    ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskState, TaskStatus, Timestamp, host_access::held_devices,
+};
 
 pub(crate) type HostPort = (PortProtocol, u32);
 
@@ -21,6 +23,9 @@ pub(crate) struct TaskRecord {
     /// Whether the cause of `unhealthy` is a stale mount of the agent's socket.
     #[serde(default)]
     pub(crate) stale_socket: bool,
+    /// What the check printed that caused `unhealthy`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) health_output: String,
     /// Name of the container.
     pub(crate) name: String,
     /// Time between the stop signal and SIGKILL.
@@ -64,6 +69,7 @@ impl TaskRecord {
             container: None,
             unhealthy: false,
             stale_socket: false,
+            health_output: String::new(),
             primary: task.primary,
             primary_pid: None,
             written_data: None,
@@ -97,8 +103,10 @@ impl TaskRecord {
 
     pub(crate) fn mark_unhealthy(&mut self, observed: Option<&Container>) {
         self.unhealthy = true;
-        self.stale_socket =
-            matches!(observed, Some(Container { phase: Phase::Running(running), .. }) if running.health == Health::StaleSocket);
+        if let Some(Container { phase: Phase::Running(running), .. }) = observed {
+            self.stale_socket = running.health == Health::StaleSocket;
+            running.health_output.trim().clone_into(&mut self.health_output);
+        }
     }
 
     pub(crate) fn set_container(&mut self, observed: Option<&Container>) {
@@ -115,11 +123,23 @@ impl TaskRecord {
             self.status.message = message.to_owned();
         }
         self.status.err = transition.err;
+        if transition.state == TaskState::Failed {
+            self.status.cause = self.failure_cause(observed).into_field();
+        }
         self.status.truncate_texts();
         // As in Docker, the status includes the container from `Starting` on.
         if transition.state >= TaskState::Starting {
             self.update_container_status(observed);
         }
+    }
+
+    fn failure_cause(&self, observed: Option<&Container>) -> TaskCause {
+        let mut cause = TaskCause { health_output: self.health_output.clone(), ..TaskCause::default() };
+        if let Some(Container { phase: Phase::Exited(exit), .. }) = observed {
+            cause.oom_killed = exit.oom_killed;
+            cause.engine_stopped = exit.stopped_by == Some(StopOrigin::Engine) && !self.unhealthy && !exit.oom_killed;
+        }
+        cause
     }
 
     fn update_container_status(&mut self, observed: Option<&Container>) {

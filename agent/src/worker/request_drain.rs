@@ -4,7 +4,7 @@
 
 use crate::{executor::Executor, network::NetworkConfig};
 use std::time::Duration;
-use swarm_protocol::NetworkView;
+use swarm_protocol::{NetworkView, proxy::Readiness};
 use swarm_types::{ServiceId, TaskId};
 use tokio::{
     sync::watch,
@@ -17,16 +17,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LAST_TASK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Waits until `grace` after `since` at most. Returns at once for a task without a route. Cancel-safe.
+///
+/// A sidecar may serve the requests of its `primary`, and waits for them if that task is out of service.
 pub(super) async fn wait_for_requests(
     executor: &dyn Executor,
     network_config_rx: &watch::Receiver<NetworkConfig>,
     task: TaskId,
+    primary: Option<TaskId>,
     since: Instant,
     grace: Duration,
 ) {
     loop {
         let Some(view) = network_config_rx.borrow().member().map(|member| member.view.clone()) else { return };
-        let Some(routed) = view.proxy.tasks.get(&task) else { return };
+        let routed = view.proxy.tasks.get(&primary.unwrap_or(task));
+        let Some(routed) = routed.filter(|routed| primary.is_none() || routed.readiness != Readiness::InService) else { return };
         match executor.count_proxy_connections(routed).await {
             Ok(0) => return,
             Ok(connections) if is_overdue(&view, routed.service, since.elapsed(), grace) => {

@@ -30,17 +30,22 @@ pub(super) struct PrimaryState {
     pub(super) template: Option<(AssignedTask, Arc<SharedSpec>)>,
     /// `None` unless the container is known to run.
     pub(super) pid: Option<i64>,
+    /// The sidecar depends on the health of the primary, whose container has not passed a check yet.
+    awaits_health: bool,
     is_stopping: bool,
     has_ended: bool,
 }
 
 impl PrimaryState {
-    pub(super) fn new(record: &TaskRecord, goal: TaskGoal, template: Option<&(AssignedTask, Arc<SharedSpec>)>) -> Self {
+    pub(super) fn new(record: &TaskRecord, goal: TaskGoal, template: Option<&(AssignedTask, Arc<SharedSpec>)>, needs_health: bool) -> Self {
         let pid = record.status.container_status.as_ref().map(|status| status.pid).filter(|pid| *pid != 0);
         // Without the message the record may be new, and lack the process of a running container.
         let has_ended = record.status.state.is_terminal() || goal >= TaskGoal::Stopped && pid.is_none() && record.status.message == WAITING;
         let template = template.filter(|_| record.container.is_some()).cloned();
-        Self { template, pid, is_stopping: goal >= TaskGoal::Stopped && !has_ended, has_ended }
+        // A starting primary waits for its sidecars only once it is healthy.
+        let state = record.status.state;
+        let is_healthy = state == TaskState::Running || state == TaskState::Starting && record.status.message == WAITING;
+        Self { template, pid, awaits_health: needs_health && !is_healthy, is_stopping: goal >= TaskGoal::Stopped && !has_ended, has_ended }
     }
 
     pub(super) fn removed() -> Self {
@@ -98,7 +103,8 @@ fn step_sidecar(record: &TaskRecord, input: &StepInput<'_>, primary: &PrimarySta
     // A container that another client has restarted has a new namespace.
     let has_restarted = record.primary_pid.zip(primary.pid).is_some_and(|(joined, current)| joined != current);
     let goal = if primary.has_ended || has_restarted { input.goal.max(TaskGoal::Stopped) } else { input.goal };
-    match step(record, &StepInput { goal, start_blocked: input.start_blocked || primary.pid.is_none(), ..input.clone() }) {
+    let start_blocked = input.start_blocked || primary.pid.is_none() || primary.awaits_health;
+    match step(record, &StepInput { goal, start_blocked, ..input.clone() }) {
         Action::Create if primary.template.is_none() => Action::Wait,
         Action::Stop if primary.is_stopping => Action::Wait,
         action => action,

@@ -1,7 +1,7 @@
 //! Decides the next action for one task from its record, its goal and its observed container. Performs no I/O.
 
 use super::record::{TaskRecord, Transition};
-use crate::executor::{Container, ExitStatus, Health, Phase};
+use crate::executor::{Container, ExitStatus, Health, Phase, StopOrigin};
 use swarm_types::TaskState;
 
 /// The desired state of a task, reduced to the cases that a node distinguishes. It only goes forward.
@@ -63,6 +63,7 @@ pub(crate) struct StepInput<'a> {
     pub(crate) start_blocked: bool,
     /// A manager has sent this process an assignment, so a failed task can be replaced.
     pub(crate) has_assignment: bool,
+    pub(crate) is_job: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -153,7 +154,7 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             Phase::Created if input.start_blocked => Action::Wait,
             Phase::Created => Action::Start,
-            Phase::Exited(exit) => Action::Transition(after_exit(record, exit)),
+            Phase::Exited(exit) => Action::Transition(after_exit(record, exit, input)),
             Phase::Running(running) => match running.health {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
                     Action::Transition(Transition::to(TaskState::Running, "started"))
@@ -176,7 +177,7 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
         Observation::Present(container) => match &container.phase {
             // This is not the container that ran, and a task never runs twice.
             Phase::Created => Action::Transition(after_loss(record, input)),
-            Phase::Exited(exit) => Action::Transition(after_exit(record, exit)),
+            Phase::Exited(exit) => Action::Transition(after_exit(record, exit, input)),
             Phase::Running(running) if running.health == Health::Unhealthy || record.unhealthy => stop_unhealthy(record),
             Phase::Running(running) if running.health == Health::StaleSocket && input.has_assignment => Action::MarkUnhealthy,
             Phase::Running(running) => {
@@ -196,11 +197,16 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
     if record.unhealthy { Action::Stop } else { Action::MarkUnhealthy }
 }
 
-/// The texts are Docker's.
-fn after_exit(record: &TaskRecord, exit: &ExitStatus) -> Transition {
+/// A task completes only if its program has ended by itself. There is one exception, as in Docker: backup tools stop the container of a
+/// service with the restart condition `on-failure`, and rely on getting no second one. The texts for other codes than 0 are Docker's.
+fn after_exit(record: &TaskRecord, exit: &ExitStatus, input: &StepInput<'_>) -> Transition {
     let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
     match (exit.exit_code, cause) {
-        (0, "") => Transition::to(TaskState::Complete, "finished"),
+        (0, "") => match exit.stopped_by {
+            Some(StopOrigin::Engine) => ran_and_failed("the engine stopped the container".to_owned()),
+            Some(StopOrigin::Client) if input.is_job => ran_and_failed("another client stopped the container".to_owned()),
+            Some(StopOrigin::Client) | None => Transition::to(TaskState::Complete, "finished"),
+        },
         (0, cause) => ran_and_failed(cause.to_owned()),
         (code, cause) => ran_and_failed(exit_text(code, cause)),
     }

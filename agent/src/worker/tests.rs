@@ -292,7 +292,7 @@ async fn an_unreachable_engine_fails_no_task() {
     let waiting = fixture.reaches(task(3).id, TaskState::Preparing).await;
     assert_eq!(waiting.err, "cannot reach the container engine at fake");
     // One container exits while the engine is down.
-    let ended = ExitStatus { exit_code: 137, error: String::new() };
+    let ended = ExitStatus { exit_code: 137, ..ExitStatus::default() };
     fixture.engine.change(task(2).id, Some(Phase::Exited(ended)), ContainerEventKind::Health);
     fixture.engine.set_down(false);
     assert_eq!(fixture.reaches(task(3).id, TaskState::Running).await.err, "");
@@ -310,7 +310,7 @@ async fn the_next_list_recovers_a_lost_event() {
     let silent = |task: &AssignedTask, phase| {
         fixture.engine.change(task.id, phase, ContainerEventKind::Started);
     };
-    silent(&task(1), Some(Phase::Exited(ExitStatus { exit_code: 9, error: String::new() })));
+    silent(&task(1), Some(Phase::Exited(ExitStatus { exit_code: 9, ..ExitStatus::default() })));
     silent(&task(2), None);
     fixture.reaches(task(1).id, TaskState::Failed).await;
     fixture.reaches(task(2).id, TaskState::Failed).await;

@@ -37,6 +37,18 @@ fn config(task: &AssignedTask, shared: &SharedSpec) -> Result<ContainerConfig, C
 }
 
 #[test]
+fn a_job_has_a_health_check_only_if_its_spec_configures_one() {
+    let disabled = Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
+    let tuned = Some(HealthConfig { retries: 9, ..HealthConfig::default() });
+    for (is_job, healthcheck, expected) in
+        [(false, None, None), (true, None, disabled.clone()), (true, Some(HealthConfig::default()), disabled), (true, tuned.clone(), tuned)]
+    {
+        let shared = shared(ContainerSpec { healthcheck, ..image() });
+        assert_eq!(config(&AssignedTask { is_job, ..task(1) }, &shared).unwrap().spec.healthcheck, expected);
+    }
+}
+
+#[test]
 fn only_the_assignment_gives_privileges_and_cdi_devices() {
     let labels =
         BTreeMap::from([("swarm.privileged", "true"), ("swarm.device", "a/gpu=all")].map(|(name, value)| (name.into(), value.into())));

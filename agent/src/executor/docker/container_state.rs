@@ -6,10 +6,13 @@ use super::super::{
 use crate::task_labels::{LABEL_CREATOR, LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, creator_text, parse_ports};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, HealthStatusEnum,
-    PortBinding, PortMap,
+    HealthcheckResult, PortBinding, PortMap,
 };
 use std::{collections::BTreeMap, time::Duration};
 use swarm_types::{NodeId, PortConfig, PublishMode, TaskId};
+
+/// The engine's default number of failed checks in a row that make a container unhealthy.
+const ENGINE_RETRIES: i64 = 3;
 
 pub(super) fn is_task(summary: &ContainerSummary) -> bool {
     summary.labels.as_ref().and_then(|labels| labels.get(LABEL_TASK_ID)).is_some_and(|id| !id.is_empty())
@@ -51,12 +54,17 @@ fn lacks_networks(inspected: &ContainerInspectResponse) -> bool {
 pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Container> {
     let id = ContainerId::new(inspected.id.clone()?);
     let state = inspected.state.as_ref()?;
+    let health = health(inspected, state);
     let phase = match state.status {
         Some(ContainerStateStatusEnum::REMOVING) => return None,
         Some(ContainerStateStatusEnum::CREATED) if lacks_networks(inspected) => return None,
         Some(ContainerStateStatusEnum::CREATED) => Phase::Created,
         _ if state.running == Some(true) => Phase::Running(RunningStatus {
-            health: health(state),
+            health,
+            health_output: last_check(state)
+                .filter(|_| health == Health::Unhealthy)
+                .and_then(|check| check.output.clone())
+                .unwrap_or_default(),
             has_anonymous_volume: has_anonymous_volume(inspected),
             pid: state.pid.unwrap_or_default(),
             ports: inspected
@@ -69,7 +77,12 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
                 .chain(labelled_ports(inspected))
                 .collect(),
         }),
-        _ => Phase::Exited(ExitStatus { exit_code: state.exit_code.unwrap_or_default(), error: state.error.clone().unwrap_or_default() }),
+        _ => Phase::Exited(ExitStatus {
+            exit_code: state.exit_code.unwrap_or_default(),
+            error: state.error.clone().unwrap_or_default(),
+            oom_killed: state.oom_killed == Some(true),
+            stopped_by: None,
+        }),
     };
     Some(Container { id, phase })
 }
@@ -98,13 +111,22 @@ pub(super) fn listed_container(summary: &ContainerSummary) -> Option<ListedConta
     Some(ListedContainer { id: ContainerId::new(summary.id.clone()?), task, running, unhealthy })
 }
 
-fn health(state: &ContainerState) -> Health {
+/// The engine says `unhealthy` from a pause until the next check, and `docker commit` pauses too. Only failed checks count here.
+fn health(inspected: &ContainerInspectResponse, state: &ContainerState) -> Health {
+    let retries = inspected.config.as_ref().and_then(|config| config.healthcheck.as_ref()?.retries).filter(|retries| *retries > 0);
+    let failures = state.health.as_ref().and_then(|health| health.failing_streak).unwrap_or_default();
     match state.health.as_ref().and_then(|health| health.status) {
         None | Some(HealthStatusEnum::EMPTY | HealthStatusEnum::NONE) => Health::Unchecked,
         Some(HealthStatusEnum::STARTING) => Health::Starting,
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
-        Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,
+        Some(HealthStatusEnum::UNHEALTHY) if failures >= retries.unwrap_or(ENGINE_RETRIES) => Health::Unhealthy,
+        Some(HealthStatusEnum::UNHEALTHY) if last_check(state).is_some_and(|check| check.exit_code == Some(0)) => Health::Healthy,
+        Some(HealthStatusEnum::UNHEALTHY) => Health::Starting,
     }
+}
+
+fn last_check(state: &ContainerState) -> Option<&HealthcheckResult> {
+    state.health.as_ref()?.log.as_ref()?.last()
 }
 
 /// Returns one entry per container port. Engine 20.10 may choose different host ports for IPv4 and IPv6; IPv4 then wins.
@@ -152,16 +174,34 @@ mod tests {
     #[test]
     fn states_of_the_engine_become_phases() {
         assert_eq!(phase(json!({"Status": "created", "ExitCode": 127, "Error": "no such file"})), Some(Phase::Created));
-        let ended = ExitStatus { exit_code: 3, error: String::new() };
+        let ended = ExitStatus { exit_code: 3, ..ExitStatus::default() };
         assert_eq!(phase(json!({"Status": "exited", "Running": false, "ExitCode": 3, "Error": ""})), Some(Phase::Exited(ended)));
         let running = |health| Some(Phase::Running(RunningStatus { health, pid: 7, ..RunningStatus::default() }));
         assert_eq!(phase(json!({"Status": "running", "Running": true, "Pid": 7})), running(Health::Unchecked));
         assert_eq!(phase(json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7})), running(Health::Unchecked));
         for (word, health) in [("starting", Health::Starting), ("healthy", Health::Healthy), ("unhealthy", Health::Unhealthy)] {
-            let state = json!({"Status": "running", "Running": true, "Pid": 7, "Health": {"Status": word}});
+            let state = json!({"Status": "running", "Running": true, "Pid": 7, "Health": {"Status": word, "FailingStreak": 3}});
             assert_eq!(phase(state), running(health));
         }
         assert_eq!(phase(json!({"Status": "removing"})), None);
+    }
+
+    #[test]
+    fn only_failed_checks_make_a_container_unhealthy() {
+        for (retries, failures, last_code, health, output) in [
+            (0, 0, 0, Health::Healthy, ""),
+            (0, 0, 1, Health::Starting, ""),
+            (0, 2, 1, Health::Starting, ""),
+            (5, 4, 1, Health::Starting, ""),
+            (0, 3, 1, Health::Unhealthy, "refused"),
+            (1, 1, 1, Health::Unhealthy, "refused"),
+        ] {
+            let log = json!([{"ExitCode": 0, "Output": "ok"}, {"ExitCode": last_code, "Output": "refused"}]);
+            let state = json!({"Running": true, "Health": {"Status": "unhealthy", "FailingStreak": failures, "Log": log}});
+            let got = view(json!({"Id": "c0ffee", "State": state, "Config": {"Healthcheck": {"Retries": retries}}}));
+            let expected = RunningStatus { health, health_output: output.into(), ..RunningStatus::default() };
+            assert_eq!(got.unwrap().phase, Phase::Running(expected), "{failures} of {retries}");
+        }
     }
 
     #[test]

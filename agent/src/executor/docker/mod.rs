@@ -18,6 +18,7 @@ mod networks;
 mod quick_health;
 mod restricted;
 mod standalone;
+mod stop_origin;
 
 pub use client::InvalidEngineAddress;
 pub(crate) use image::PullMetrics;
@@ -52,10 +53,7 @@ use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use std::{
     collections::{BTreeSet, HashMap},
     path::{Path, PathBuf},
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use swarm_dataplane::{Prefix, count_transit_connections};
@@ -101,7 +99,7 @@ pub struct DockerExecutor {
     api_sockets: ApiSockets,
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
-    live_restore: AtomicBool,
+    live_restore: stop_origin::LiveRestore,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
     egress: OnceLock<Ipv6Egress>,
@@ -131,7 +129,7 @@ impl DockerExecutor {
             api_sockets: ApiSockets::default(),
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
-            live_restore: AtomicBool::new(false),
+            live_restore: stop_origin::LiveRestore::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
             egress: OnceLock::new(),
@@ -301,7 +299,7 @@ impl Executor for DockerExecutor {
         Box::pin(async {
             let engine = self.client.engine().await?;
             let info = engine.docker().info().await.map_err(|error| self.client.classify_error(&engine, error))?;
-            self.live_restore.store(info.live_restore_enabled == Some(true), Ordering::Relaxed);
+            self.live_restore.record(info.live_restore_enabled == Some(true));
             let devices = if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
             Ok(NodeDescription { devices, ..describe::description(info, &describe::managed_plugins(&self.client, &engine).await) })
         })
@@ -320,7 +318,7 @@ impl Executor for DockerExecutor {
     }
 
     fn has_live_restore(&self) -> bool {
-        self.live_restore.load(Ordering::Relaxed)
+        self.live_restore.is_on()
     }
 
     fn ensure_image<'a>(&'a self, config: &'a ContainerConfig) -> ExecutorFuture<'a, Option<super::PullFailure>> {
@@ -480,6 +478,9 @@ impl Executor for DockerExecutor {
             networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
+            if let super::Phase::Exited(exit) = &mut container.phase {
+                exit.stopped_by = stop_origin::observe_stop_origin(&self.client, &engine, &self.live_restore, &inspected).await?;
+            }
             self.check_files(&inspected, container).map(Some)
         })
     }

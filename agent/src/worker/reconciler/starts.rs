@@ -52,14 +52,15 @@ impl Reconciler {
         for (primary, entry) in self.tasks.values().filter_map(|entry| Some((entry.record.primary?, entry))) {
             groups.entry(primary).or_default().push((&entry.record, entry.goal()));
         }
-        let state_of = |id| {
+        let state_of = |id, sidecar: &TaskId| {
             let Some(primary) = self.tasks.get(&id) else { return PrimaryState::removed() };
             let assigned = self.view.tasks.get(&id).map_or(TaskGoal::Removed, |task| TaskGoal::from_desired(task.desired_state));
-            PrimaryState::new(&primary.record, primary.goal().max(assigned), primary.template.as_ref())
+            let needs_health = self.view.tasks.get(sidecar).is_some_and(|task| task.awaits_healthy_primary);
+            PrimaryState::new(&primary.record, primary.goal().max(assigned), primary.template.as_ref(), needs_health)
         };
         for (id, entry) in &self.tasks {
             let role = match (entry.record.primary, groups.get(id)) {
-                (Some(primary), _) => GroupRole::Sidecar(Arc::new(state_of(primary))),
+                (Some(primary), _) => GroupRole::Sidecar(Arc::new(state_of(primary, id))),
                 (None, Some(sidecars)) => GroupRole::Primary(Arc::new(SidecarStates::new(sidecars))),
                 (None, None) => GroupRole::Alone,
             };

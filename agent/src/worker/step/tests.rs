@@ -12,6 +12,7 @@ fn record(state: TaskState) -> TaskRecord {
         container: None,
         unhealthy: false,
         stale_socket: false,
+        health_output: String::new(),
         primary: None,
         primary_pid: None,
         name: "web.1.id".into(),
@@ -31,7 +32,7 @@ fn running(health: Health) -> Observation {
 }
 
 fn ended(exit_code: i64) -> Observation {
-    present(Phase::Exited(ExitStatus { exit_code, error: String::new() }))
+    present(Phase::Exited(ExitStatus { exit_code, ..ExitStatus::default() }))
 }
 
 fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
@@ -43,6 +44,7 @@ fn input(goal: TaskGoal, observed: &Observation) -> StepInput<'_> {
         awaits_volumes: false,
         start_blocked: false,
         has_assignment: true,
+        is_job: false,
     }
 }
 
@@ -150,9 +152,26 @@ fn a_container_that_ended_or_vanished_fails_its_task() {
         assert_eq!(next(state, TaskGoal::Running, &Observation::Missing), fails("No such container: web.1.id"));
         let reported_exit_code = StepInput { reported_exit_code: Some(137), ..input(TaskGoal::Running, &Observation::Missing) };
         assert_eq!(step(&record(state), &reported_exit_code), fails("task: non-zero exit (137)"));
-        let end = ExitStatus { exit_code: 128, error: "no space left".into() };
+        let end = ExitStatus { exit_code: 128, error: "no space left".into(), ..ExitStatus::default() };
         let observed = present(Phase::Exited(end));
         assert_eq!(next(state, TaskGoal::Running, &observed), fails_after_start("task: non-zero exit (128): no space left"));
+    }
+}
+
+#[test]
+fn the_exit_code_0_completes_a_task_only_if_nothing_interrupted_it() {
+    let finished = || moves(TaskState::Complete, "finished");
+    let by_engine = || fails_after_start("the engine stopped the container");
+    for (stopped_by, of_service, of_job) in [
+        (None, finished(), finished()),
+        (Some(StopOrigin::Engine), by_engine(), by_engine()),
+        (Some(StopOrigin::Client), finished(), fails_after_start("another client stopped the container")),
+    ] {
+        let observed = present(Phase::Exited(ExitStatus { stopped_by, ..ExitStatus::default() }));
+        for state in [TaskState::Starting, TaskState::Running] {
+            let actions = [false, true].map(|is_job| step(&record(state), &StepInput { is_job, ..input(TaskGoal::Running, &observed) }));
+            assert_eq!(actions, [of_service.clone(), of_job.clone()], "{stopped_by:?}");
+        }
     }
 }
 
@@ -245,7 +264,7 @@ impl World {
     fn disturb(&mut self) {
         if self.chance(6) {
             self.truth = match self.truth.take() {
-                Some(Phase::Running(_)) if self.chance(2) => Some(Phase::Exited(ExitStatus { exit_code: 1, error: String::new() })),
+                Some(Phase::Running(_)) if self.chance(2) => Some(Phase::Exited(ExitStatus { exit_code: 1, ..ExitStatus::default() })),
                 Some(Phase::Running(running)) => {
                     let health = if self.chance(3) { Health::Unhealthy } else { Health::Healthy };
                     Some(Phase::Running(RunningStatus { health, ..running }))
@@ -303,7 +322,7 @@ impl World {
             }
             Action::Stop => {
                 if matches!(self.truth, Some(Phase::Running(_))) {
-                    self.truth = Some(Phase::Exited(ExitStatus { exit_code: 143, error: String::new() }));
+                    self.truth = Some(Phase::Exited(ExitStatus { exit_code: 143, ..ExitStatus::default() }));
                 }
                 self.observed = Observation::Stale;
             }

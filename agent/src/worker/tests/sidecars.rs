@@ -47,6 +47,20 @@ async fn a_primary_runs_only_once_its_sidecar_does_and_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sidecar_that_depends_on_the_health_of_its_primary_starts_after_the_first_check() {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().initial_health = Health::Starting;
+    let [primary, sidecar] = pair();
+    fixture.assign(&[primary, AssignedTask { awaits_healthy_primary: true, ..sidecar }]).await;
+    fixture.settle().await;
+    assert_eq!(fixture.engine.take_operations(), operations(&[("create", 1), ("create", 2), ("start", 1)]));
+    fixture.engine.state().initial_health = Health::Unchecked;
+    fixture.engine.set_health(task(1).id, Health::Healthy);
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    assert_eq!(fixture.engine.take_operations(), operations(&[("start", 2)]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sidecar_leaves_a_dead_namespace_without_a_manager() {
     let restarted = Phase::Running(RunningStatus { pid: 2, ..RunningStatus::default() });
     for phase in [Some(Phase::Exited(Default::default())), Some(restarted), None] {

@@ -1,7 +1,10 @@
 //! Restarts the engine under a worker.
 
 use super::fixture::{Fixture, spec, start_host, task};
+use bollard::query_parameters::{KillContainerOptionsBuilder, WaitContainerOptions};
+use futures_util::StreamExt as _;
 use std::{sync::Arc, time::Instant};
+use swarm_protocol::AssignedTask;
 use swarm_types::TaskState;
 use tokio::task::spawn_blocking;
 
@@ -29,5 +32,40 @@ async fn task_states_are_updated_after_an_engine_restart() {
         let failed = fixture.reaches(task.id, TaskState::Failed).await;
         eprintln!("the others: {:?}", failed.err);
     }
+    fixture.close().await;
+}
+
+#[tokio::test]
+#[ignore = "needs a host"]
+async fn an_interrupted_program_does_not_complete_although_it_exits_with_0() {
+    let testbed = start_host();
+    let mut fixture = Fixture::at(&testbed.host(1).docker_url(), 141, &testbed.dir().join("worker")).await;
+    let spec = spec(141, "trap 'exit 0' TERM USR1; echo > /ready; sleep 600 & wait");
+    let tasks = [1, 2, 3, 4].map(|n| AssignedTask { is_job: n > 1, ..task(&spec, n) });
+    fixture.assign(vec![spec], tasks.to_vec()).await;
+    let mut containers = Vec::new();
+    for task in &tasks {
+        let id = fixture.reaches(task.id, TaskState::Running).await.container_status.expect("it has a container").container_id;
+        let wait = ["exec", &id, "sh", "-c", "until test -e /ready; do sleep 0.1; done"];
+        testbed.host(1).docker(&wait).and_then(swarm_testkit::Output::ok).expect("the script sets its trap");
+        containers.push(id);
+    }
+    fixture.worker.shutdown().await;
+    for (id, signal) in containers.iter().zip(["TERM", "TERM", "USR1"]) {
+        fixture.docker.kill_container(id, Some(KillContainerOptionsBuilder::new().signal(signal).build())).await.expect("signals");
+        fixture.docker.wait_container(id, None::<WaitContainerOptions>).next().await.expect("a response").expect("exits with 0");
+    }
+    fixture.restart().await;
+    fixture.reaches(tasks[0].id, TaskState::Complete).await;
+    assert_eq!(fixture.reaches(tasks[1].id, TaskState::Failed).await.err, "another client stopped the container");
+    fixture.reaches(tasks[2].id, TaskState::Complete).await;
+
+    fixture.worker.shutdown().await;
+    let host = Arc::clone(testbed.host(1));
+    spawn_blocking(move || host.stop_dockerd().and_then(|()| host.start_dockerd())).await.expect("no panic").expect("dockerd restarts");
+    fixture.restart().await;
+    let failed = fixture.reaches(tasks[3].id, TaskState::Failed).await;
+    assert_eq!(failed.err, "the engine stopped the container");
+    assert!(failed.cause.expect("it has a cause").engine_stopped);
     fixture.close().await;
 }

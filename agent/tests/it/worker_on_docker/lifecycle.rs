@@ -66,7 +66,7 @@ async fn health_checks_hold_back_and_end_tasks() {
     let mut fixture = Fixture::new(105).await;
     let second = 1_000_000_000;
     let check = HealthConfig {
-        test: ["CMD-SHELL", "test -e /ok"].map(str::to_owned).into(),
+        test: ["CMD-SHELL", "test -e /ok || ! echo no file"].map(str::to_owned).into(),
         interval: second / 2,
         timeout: second * 5,
         retries: 2,
@@ -90,6 +90,31 @@ async fn health_checks_hold_back_and_end_tasks() {
     assert!(began.elapsed() > Duration::from_secs(1), "it ran before it was healthy");
     let failed = fixture.reaches(one.id, TaskState::Failed).await;
     assert_eq!(failed.err, "task: non-zero exit (137): dockerexec: unhealthy container");
+    assert_eq!(failed.cause.expect("it has a cause").health_output, "no file");
+    fixture.close().await;
+}
+
+#[tokio::test]
+#[ignore = "needs a host"]
+async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
+    let mut fixture = Fixture::new(108).await;
+    let test = ["CMD", "true"].map(str::to_owned).into();
+    let check = HealthConfig { test, interval: 500_000_000, ..HealthConfig::default() };
+    let checked = spec_of(108, ContainerSpec { args: super::fixture::shell(SLEEP), healthcheck: Some(check), ..ContainerSpec::default() });
+    let mut hungry = spec(109, "text=x; while :; do text=$text$text; done");
+    hungry.template.resources = serde_json::from_str(r#"{"Limits": {"MemoryBytes": 16777216}}"#).expect("resources");
+    let tasks = [task(&checked, 1), task(&hungry, 2)];
+    fixture.assign(vec![checked.clone(), hungry.clone()], tasks[..1].to_vec()).await;
+    let id = fixture.reaches(tasks[0].id, TaskState::Running).await.container_status.expect("it has a container").container_id;
+    fixture.docker.pause_container(&id).await.expect("pauses");
+    // A restarted worker inspects each container at once.
+    fixture.restart().await;
+    fixture.assign(vec![checked, hungry], tasks.to_vec()).await;
+    let killed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
+    assert_eq!(killed.err, "task: non-zero exit (137)");
+    assert!(killed.cause.expect("it has a cause").oom_killed);
+    fixture.docker.unpause_container(&id).await.expect("the container is still paused");
+    fixture.reaches(tasks[0].id, TaskState::Running).await;
     fixture.close().await;
 }
 
