@@ -16,7 +16,7 @@ use crate::{
         schedule,
         swaps::{find_swaps, is_handover_blocked},
     },
-    sidecars::{ServiceQueue, mark_groups},
+    sidecars::{ServiceQueue, mark_groups, serving::mark_awaiting_primaries},
     slots::{ServiceView, SlotKey, set_membership},
     specs::template::Templates,
 };
@@ -222,6 +222,7 @@ impl Planner {
             }
             break;
         }
+        mark_awaiting_primaries(&mut pass, &reconciled);
         let (placement_failures, placed) = schedule(&mut pass, &reconciled, &self.waiting);
         let changes_left = CHANGES_PER_PASS_MAX.saturating_sub(pass.change_count());
         let mut changes = pass.finish();

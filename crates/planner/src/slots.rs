@@ -92,6 +92,7 @@ pub(crate) struct ServiceView {
     handovers: BTreeSet<SlotKey>,
     canaries: BTreeSet<SlotKey>,
     relocations: BTreeSet<SlotKey>,
+    awaiting_sidecars: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
@@ -109,6 +110,7 @@ impl Default for ServiceView {
             handovers,
             canaries,
             relocations,
+            awaiting_sidecars: BTreeSet::new(),
         }
     }
 }
@@ -140,6 +142,7 @@ impl ServiceView {
         );
         set_membership(&mut self.canaries, key, slot.tasks.last().is_some_and(|t| t.canary));
         set_membership(&mut self.relocations, key, slot.tasks.iter().any(|t| has_open_relocation(t)));
+        set_membership(&mut self.awaiting_sidecars, key, slot.tasks.iter().any(|t| t.awaits_sidecar));
         if slot.tasks.is_empty() {
             match key {
                 SlotKey::Number(number) => self.by_number.remove(&number),
@@ -211,6 +214,11 @@ impl ServiceView {
     /// Returns the slots with a relocation that waits or runs.
     pub(crate) fn relocations(&self) -> &BTreeSet<SlotKey> {
         &self.relocations
+    }
+
+    /// Returns the slots with a task that is out of service for the update of a sidecar.
+    pub(crate) fn awaiting_sidecars(&self) -> &BTreeSet<SlotKey> {
+        &self.awaiting_sidecars
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Key, Object, State, Task};
-use swarm_types::{Actor, NodeId, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_types::{Actor, NodeId, Resources, TaskCause, TaskId, TaskState, TaskStatus, Timestamp};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ReportOutcome {
@@ -74,6 +74,8 @@ fn record(state: &State, node: NodeId, id: TaskId, status: &TaskStatus, now: Tim
 #[must_use]
 pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> TaskStatus {
     status.truncate_texts();
+    // Only the scheduler knows of a shortage.
+    status.cause = status.cause.and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
     let published = state.spec(task.spec).and_then(|spec| spec.endpoint.as_ref()).map_or(0, |endpoint| endpoint.ports.len());
     let ports = &mut status.port_status.ports;
     ports.truncate(published);

@@ -17,6 +17,10 @@ const CHECKS: &[Check<Cluster>] = &[
     ("a deleted volume is an error until it is forgotten", sticky::a_deleted_volume_is_an_error_until_it_is_forgotten),
     ("the runs of a schedule outlast deployments, and keep their logs", schedules::runs_outlast_deployments),
     ("a sidecar starts, restarts and stops with its primary", sidecars::a_sidecar_lives_with_its_primary),
+    (
+        "a proxy sidecar starts in order, and its update fails no request",
+        sidecars::a_proxy_sidecar_starts_in_order_and_is_updated_under_requests,
+    ),
     ("the walkthrough of the unattended guestbook passes", walkthrough_passes),
     ("the count follows the load, and no client changes it", autoscale::the_count_follows_the_load_and_no_client),
     ("PostgreSQL moves under writers and through crashes with every row", volume_data::postgres_keeps_every_committed_row),

@@ -2,7 +2,7 @@
 
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster};
+use swarm_testkit::{BUSYBOX, Cluster, WEB_1};
 use swarm_tests::services::{TaskContainer, expect_lines, wait_for_container, wait_for_replacement};
 use swarm_tests::{LONG_TIMEOUT, expect_stdout};
 
@@ -65,4 +65,39 @@ secrets: {{key: {{file: ./key}}}}"
     expect_lines(cluster, "service ls --filter name=pair_log --format {{.Replicas}}", &["2/2"])?;
     stack.docker("service rm pair_web")?.ok()?;
     cluster.wait_running("pair_log", 0, LONG_TIMEOUT).map(drop)
+}
+
+/// The check of the primary needs the name of its service. The sidecar needs the healthy primary, and serves the published port.
+pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(cluster: &Cluster) -> Result<()> {
+    const PORT: u16 = 18_431;
+    let stack = TestStack::new(cluster, "front")?;
+    let timing = "interval: 500ms, start_period: 60s";
+    let fetch = "wget -q -O /dev/null";
+    let text = format!(
+        "services:
+  web:
+    image: {WEB_1}
+    entrypoint: [sh, -c, 'trap exit TERM; sleep 1; httpd -f -p 8081 -h /www & wait']
+    healthcheck: {{test: '{fetch} 127.0.0.1:8081 && {fetch} web:8081', {timing}}}
+    ports: ['{PORT}:8080']
+    deploy: {{replicas: 2}}
+  proxy:
+    image: {WEB_1}
+    entrypoint: [sh, -c, 'trap \"sleep 1; exit\" TERM; {fetch} 127.0.0.1:8081 || exit 1; httpd -f -p 8080 -h /www & wait']
+    healthcheck: {{test: '{fetch} 127.0.0.1:8080 && {fetch} web:8080', {timing}}}
+    network_mode: service:web
+    depends_on: {{web: {{condition: service_healthy}}}}
+    deploy: {{restart_policy: {{condition: none}}, update_config: {{monitor: 100ms}}}}"
+    );
+    stack.deploy(&text, "")?.ok()?;
+    let host = cluster.host(1);
+    let request = || host.http_get((host.ip(), PORT), "/");
+    cluster.until("a response of a sidecar", LONG_TIMEOUT, request)?;
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| stack.swarm("service update --no-resolve-image --force front_proxy")?.ok());
+        while !update.is_finished() {
+            request().context("a request failed during the update")?;
+        }
+        update.join().expect("the update does not panic").map(drop)
+    })
 }

@@ -91,6 +91,30 @@ impl GenericUsage {
         }
         Some(claimed)
     }
+
+    /// Returns the part of the request that is not free.
+    pub(crate) fn shortage(&self, total: &[GenericResource], requested: &GenericRequest) -> Vec<GenericResource> {
+        let (counts, mut named) = inventory(total);
+        for (kind, names) in &mut named {
+            self.held_names(kind).for_each(|held| names.retain(|name| *name != held));
+        }
+        let mut missing = Vec::new();
+        for (kind, name) in &requested.named {
+            if !named.get_mut(kind.as_str()).is_some_and(|names| names.remove(name.as_str())) {
+                missing.push(GenericResource::Named { kind: kind.clone(), value: name.clone() });
+            }
+        }
+        for (kind, required) in &requested.counts {
+            let free = match counts.get(kind.as_str()) {
+                Some(has) => has - self.counts.get(kind).copied().unwrap_or(0),
+                None => named.get(kind.as_str()).map_or(0, |names| i64::try_from(names.len()).unwrap_or(i64::MAX)),
+            };
+            if free < *required {
+                missing.push(GenericResource::Discrete { kind: kind.clone(), value: required.saturating_sub(free) });
+            }
+        }
+        missing
+    }
 }
 
 type Inventory<'a> = (BTreeMap<&'a str, i64>, BTreeMap<&'a str, BTreeSet<&'a str>>);
@@ -135,6 +159,8 @@ mod tests {
         assert_eq!(used.claim(&total, &requested), None);
         assert_eq!(used.claim(&total, &GenericRequest::of(&[count("GPU", 1)])), Some(vec![named("GPU", "c")]));
         assert_eq!(used.claim(&total, &GenericRequest::of(&[count("FPGA", 1)])), None);
+        assert_eq!(used.shortage(&total, &requested), [count("GPU", 1), count("SSD", 1)]);
+        assert_eq!(used.shortage(&total, &by_name), [named("GPU", "a")]);
         assert!(used.is_within(&total));
         assert!(!used.is_within(&[count("SSD", 1), named("GPU", "a"), named("GPU", "b")]));
         assert!(!used.is_within(&[count("SSD", 2), named("GPU", "a")]));

@@ -89,6 +89,14 @@ impl<'a> PlacementRequest<'a> {
         Ok(generic)
     }
 
+    /// Whether the node could take the task if it had no other tasks and enough resources.
+    pub(super) fn suits(&self, node: &Node) -> bool {
+        let mut templates = self.sidecars.templates().chain([self.template]);
+        (is_ready(node) || is_sidecar(&self.template.spec.service_labels))
+            && self.has_plugins(node)
+            && templates.all(|template| template.fits(node) && runs_on(&template.platforms, &node.api.description.platform))
+    }
+
     pub(super) fn claim(&self, load: &NodeLoad, node: &Node) -> Option<Vec<GenericResource>> {
         let required = self.template;
         let total = &node.api.description.resources;

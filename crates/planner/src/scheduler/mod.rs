@@ -9,6 +9,7 @@ pub(crate) mod drain_preview;
 pub(crate) mod filters;
 pub(crate) mod placement_preview;
 mod rank;
+mod shortage;
 mod sidecars;
 mod spread;
 pub(crate) mod standalone;
@@ -62,7 +63,7 @@ pub(crate) fn schedule(
     let order = |id| (!is_sidecar_service(pass.state, id), !returning.contains(&id), affinity::placement_order(id, pass.loads));
     let services: BTreeSet<_> = marked.union(waiting).map(|id| (order(*id), *id)).collect();
     let mut reserved = Vec::new();
-    for (order, service) in services {
+    for &(order, service) in &services {
         if matches!(order, (true, true, _)) && !returning.is_empty() {
             reserved = std::mem::take(&mut returning).into_iter().flat_map(|id| volumes::returning_tasks(pass, id)).collect();
             reserved.iter().for_each(|task| pass.loads.replace(None, Some(task), pass.templates));
@@ -78,6 +79,11 @@ pub(crate) fn schedule(
         }
     }
     reserved.iter().for_each(|task| pass.loads.replace(Some(task), None, pass.templates));
+    for (_, service) in services {
+        if marked.contains(&service) || pass.loads.is_changed() {
+            shortage::record_shortages(pass, service, &mut progress);
+        }
+    }
     (placement_failures, progress)
 }
 

@@ -22,6 +22,10 @@ impl<'a> SidecarTemplates<'a> {
         Self { state, templates: specs.map(|(id, spec)| (id, Arc::new(Template::new(Arc::clone(spec))))).collect() }
     }
 
+    pub(super) fn templates(&self) -> impl Iterator<Item = &Template> {
+        self.templates.iter().map(|(_, template)| &**template)
+    }
+
     fn requests(&self) -> impl Iterator<Item = PlacementRequest<'_>> {
         self.templates.iter().map(|(service, template)| PlacementRequest::of(self.state, *service, template))
     }

@@ -5,6 +5,7 @@
 //!
 //! Invariant: the batch that assigns, starts, stops or deletes a task does the same for its sidecars, unless the pass is full.
 
+pub(crate) mod serving;
 pub(crate) mod specs;
 
 use crate::{

@@ -197,12 +197,12 @@ fn addresses_of_a_removed_node_are_quarantined() {
     assert_eq!((world.running("web"), in_use(&world, blue)), (12, 13), "the quarantined address is the last resort");
 }
 
-fn ingress_endpoint(port: u32) -> EndpointSpec {
+pub(crate) fn ingress_endpoint(port: u32) -> EndpointSpec {
     let port = PortConfig { target_port: 80, published_port: port, ..PortConfig::default() };
     EndpointSpec { mode: None, ports: vec![port] }
 }
 
-fn with_ingress(nodes: usize) -> World {
+pub(crate) fn with_ingress(nodes: usize) -> World {
     let mut world = World::with_nodes(nodes);
     let id = network(&mut world, "10.0.0.0/24", "10.0.0.1");
     let mut ingress = (**world.state.network(id).expect("is stored")).clone();

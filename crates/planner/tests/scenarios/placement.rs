@@ -10,6 +10,28 @@ fn reason(world: &mut World) -> String {
 }
 
 #[test]
+fn a_pending_task_knows_what_it_lacks_on_the_best_suitable_node() {
+    let shortage = |world: &World| world.newest("big.1").status.cause.as_ref().map(|cause| cause.shortage.memory_bytes / GIB);
+    let on = |constraint: &'static str, gibibytes: i64| {
+        move |spec: &mut ServiceSpec| {
+            reserve_memory(gibibytes * GIB)(spec);
+            constrain(&[constraint])(spec);
+        }
+    };
+    let world = World::with_nodes(3).service_with("a", 1, on("node.hostname==n1", 4)).service_with("b", 2, on("node.hostname==n2", 1));
+    let world = world.settled().service_with("big", 1, on("node.hostname!=n3", 8));
+    let mut world = world.service_with("log", 1, crate::sidecars::sidecar_of("big", 1)).settled();
+    assert_eq!(shortage(&world), Some(3));
+    world.scale("b", 1);
+    world.settle_for(30);
+    assert_eq!(shortage(&world), Some(2));
+    world.remove("log");
+    world.remove("b");
+    world.settle();
+    assert_eq!((world.running("big"), shortage(&world)), (1, None));
+}
+
+#[test]
 fn reservations_limit_placement() {
     let mut world = World::with_nodes(2).service_with("web", 5, reserve_memory(3 * GIB));
     world.step();

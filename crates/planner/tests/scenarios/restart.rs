@@ -37,6 +37,19 @@ fn a_new_leader_continues_the_restart_delay() {
 }
 
 #[test]
+fn the_stop_of_an_engine_uses_no_attempt() {
+    let mut world = World::with_nodes(1).service_with("web", 1, restart(RestartCondition::OnFailure, Duration::ZERO, 1)).settled();
+    for (engine_stopped, running) in [(true, 1), (true, 1), (false, 1), (true, 1), (false, 0)] {
+        let task = world.newest("web.1");
+        let cause = swarm_types::TaskCause { engine_stopped, ..Default::default() }.into_field();
+        let status = swarm_types::TaskStatus { state: TaskState::Failed, cause, ..task.status.clone() };
+        world.record_reports(world.node_id("n1"), &[(task.id, status)]);
+        world.settle();
+        assert_eq!(world.running("web"), running);
+    }
+}
+
+#[test]
 fn the_restart_condition_decides_which_exits_restart() {
     let mut world = World::with_nodes(1).service("web", 1).settled();
     world.report("web.1", TaskState::Complete);

@@ -1,5 +1,6 @@
 //! Tests sidecars.
 
+use crate::networks::{ingress_endpoint, with_ingress};
 use crate::world::{GIB, World, constrain, label, reserve_memory};
 use swarm_planner::{DrainOutcome, is_up_to_date, preview_drain, preview_placement, service_status};
 use swarm_state::Task;
@@ -193,4 +194,54 @@ fn a_task_and_its_sidecar_get_different_devices() {
     }
     assert!(sorted_step(&mut world).starts_with("create log.1 on n2, create web.1 on n2"));
     assert_eq!(["web.1", "log.1"].map(|task| world.newest(task).generic_resources[0].clone()), gpus);
+}
+
+fn published_pairs(replicas: u64) -> World {
+    let world = with_ingress(2).service_with("web", replicas, |spec| spec.endpoint_spec = Some(ingress_endpoint(80)));
+    world.service_with("log", 1, sidecar_of("web", 0)).settled()
+}
+
+fn serving(world: &World) -> Vec<&Task> {
+    world.state.tasks_of_service(world.get("web").id).map(|task| &**task).filter(|task| task.is_in_service()).collect()
+}
+
+#[test]
+fn a_published_task_is_out_of_service_while_its_sidecar_is_updated_unless_it_is_the_last() {
+    for (replicas, serving_min) in [(3, 2), (1, 1)] {
+        let mut world = published_pairs(replicas);
+        world.image("log", "image:2");
+        let mut counts = Vec::new();
+        for _ in 0..40 {
+            world.step();
+            let has_sidecar = |primary: &&Task| world.state.tasks().any(|task| task.primary() == Some(primary.id) && task.is_in_service());
+            assert!(replicas == 1 || serving(&world).iter().all(has_sidecar), "{}", world.tasks("log"));
+            counts.push(serving(&world).len() as u64);
+            world.run_agents();
+            world.advance(1);
+        }
+        assert_eq!((counts.iter().min(), counts.last()), (Some(&serving_min), Some(&replicas)));
+        assert_eq!(world.update_status("log"), "completed: update completed");
+    }
+}
+
+#[test]
+fn a_task_serves_again_without_its_sidecar_or_as_the_last_one() {
+    let changes: [fn(&mut World); 2] = [
+        |world| world.remove("log"),
+        |world| {
+            let other = serving(world)[0].clone();
+            world.report_task(&other, TaskState::Failed);
+        },
+    ];
+    for change in changes {
+        let mut world = published_pairs(2);
+        world.image("log", "image:2");
+        world.step();
+        world.run_agents();
+        world.step();
+        assert_eq!(serving(&world).len(), 1);
+        change(&mut world);
+        world.step();
+        assert!(world.state.tasks().all(|task| !task.awaits_sidecar));
+    }
 }

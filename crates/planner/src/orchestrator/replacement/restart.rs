@@ -16,16 +16,14 @@ const LOST_PROCESS_EXIT_CODE: i64 = 255;
 /// The length of a slot's failure history. It suffices to detect a node with too many failures.
 const FAILURE_HISTORY_MAX: usize = 10;
 
-/// Whether the restart policy allows a replacement. The loss of a node uses no attempt, but the condition `none` forbids a restart even
-/// then.
+/// Whether the restart policy allows a replacement. The condition `none` forbids one even after the loss of a node.
 fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
-    let by_itself = ended_by_itself(task);
     match rules.condition {
         RestartCondition::None => return false,
         RestartCondition::OnFailure if task.status.state == TaskState::Complete => return false,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
-    if !by_itself || rules.max_attempts == 0 {
+    if !uses_attempt(task) || rules.max_attempts == 0 {
         return true;
     }
     let attempts = if rules.window.is_zero() {
@@ -35,6 +33,11 @@ fn policy_allows_restart(rules: &RestartRules, task: &Task) -> bool {
         task.restarts.iter().filter(|at| task.updated_at.since(**at) < rules.window).count()
     };
     (attempts as u64) < rules.max_attempts
+}
+
+/// The loss of a node and the stop of an engine are no fault of the task.
+fn uses_attempt(task: &Task) -> bool {
+    ended_by_itself(task) && !task.status.cause.as_ref().is_some_and(|cause| cause.engine_stopped)
 }
 
 /// Applies the restart policy of the task's own template.
@@ -91,7 +94,7 @@ pub(crate) fn inherited_history(pass: &ServicePass<'_, '_>, task: &Task) -> (Vec
     let same_template = task.spec == pass.service().spec_for(task).template;
     let mut restarts = if same_template { task.restarts.to_vec() } else { Vec::new() };
     let mut failures = if same_template { task.failures.to_vec() } else { Vec::new() };
-    if ended_by_itself(task) {
+    if uses_attempt(task) {
         restarts.push(now);
     }
     keep_newest(&mut restarts, usize::try_from(pass.template_for(task).restart.max_attempts).unwrap_or(usize::MAX));

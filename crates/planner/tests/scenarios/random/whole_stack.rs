@@ -122,6 +122,7 @@ fn start_stack() -> Chaos {
             _ => spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) }),
         }
         match name {
+            "shop_web" => label("traefik.http.routers.web.rule", "Host(`shop.test`)")(&mut spec),
             "shop_api" => label(AUTOSCALE_LABEL, "min=1,max=6,cpu=1")(&mut spec),
             "shop_db" => {
                 container.mounts.push(Mount { source: VOLUME.into(), target: "/data".into(), ..Mount::default() });
