@@ -2,6 +2,7 @@
 
 use crate::cli::Cli;
 use crate::error::CliResult;
+use crate::output::warn;
 use crate::query::escape;
 use crate::render::canary::read_canary;
 use crate::render::image;
@@ -75,7 +76,21 @@ pub(crate) async fn print_tasks(flags: &TaskFlags, tasks: Vec<Task>, cli: &Cli) 
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
     ]);
-    print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, truncate, format.starts_with("table"), now))
+    let is_table = format.starts_with("table");
+    let notes = if is_table && !quiet { explanations(&tasks, &names) } else { Vec::new() };
+    print_rows(&FORMATS, format, quiet, &header, rows(tasks, &names, truncate, is_table, now))?;
+    // Standard output stays as Docker prints it.
+    notes.iter().for_each(|note| warn(note));
+    Ok(())
+}
+
+/// Returns one line for each distinct explanation of a service, with the newest task that has it.
+fn explanations(tasks: &[Task], names: &Names) -> Vec<String> {
+    let mut explained = Vec::from_iter(tasks.iter().filter(|task| !task.explanation.is_empty()));
+    explained.sort_by_key(|task| std::cmp::Reverse(task.created_at));
+    let mut listed = BTreeSet::new();
+    explained.retain(|task| listed.insert((task.service_id, task.explanation.clone())));
+    explained.into_iter().map(|task| format!("{} ({}): {}", name(task, names), task.id.short(), task.explanation)).collect()
 }
 
 /// Fetches the names with at most one request for services, one for nodes, and one per canary.
@@ -218,6 +233,13 @@ t2t2t2t2t2t2    \\_ web.2   nginx:1   node-1    Running         Failed 45 second
 t1t1t1t1t1t1   web.10      nginx:1   node-1    Running         Running 5 minutes ago                                      *:8080->80/tcp
 ";
         assert_eq!(table(tasks(), &names(), true), expected);
+    }
+
+    #[test]
+    fn a_repeated_explanation_is_listed_once() {
+        let mut tasks = tasks();
+        tasks[1..].iter_mut().for_each(|task| task.explanation = "It lacks memory.".into());
+        assert_eq!(explanations(&tasks, &names()), ["web.2 (t3t3t3t3t3t3): It lacks memory."]);
     }
 
     #[test]

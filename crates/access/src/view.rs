@@ -4,7 +4,7 @@ use crate::Principal;
 use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Key, Network, Service, State, Task};
 use swarm_types::{
-    Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec,
+    Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
     access::{GrantKind, Right, stack_of},
 };
 
@@ -92,6 +92,16 @@ impl View {
             drivers.extend(container.mounts.iter_mut().filter_map(|mount| mount.volume_options.as_mut()?.driver_config.as_mut()));
         }
         drivers.into_iter().flat_map(|driver| driver.options.values_mut()).for_each(|value| REDACTED.clone_into(value));
+    }
+
+    /// Hides what the error quotes, and the output of a health check, which is as private as a log.
+    pub fn redact_status(&self, status: &mut TaskStatus) {
+        self.redact_error(&mut status.err);
+        if let Some(cause) =
+            status.cause.as_mut().filter(|cause| !cause.health_output.is_empty() && !self.principal.rights.has(Right::Logs))
+        {
+            REDACTED.clone_into(&mut cause.health_output);
+        }
     }
 
     /// Cuts the error of a task or of an update where it quotes a hidden value, or names the service that holds a port.

@@ -21,7 +21,7 @@ mod rules;
 
 pub use observations::Observations;
 pub use problem::{Problem, StartTimes};
-pub use reasons::Reason;
+pub use reasons::{Reason, explain_cause, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{find_problems, nodes::merge_nodes};
 pub use slots::{Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, slot_key, slot_rank};

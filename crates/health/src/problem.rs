@@ -22,6 +22,8 @@ pub struct Problem {
     /// For example "shop_web runs 1 of 3 tasks".
     pub title: String,
     pub cause: String,
+    /// What a failed health check printed. It is as private as a log, so it must not leave the cluster with the cause.
+    pub health_output: String,
     /// May be empty. Backticks enclose a command.
     pub advice: String,
     /// `None` for the whole cluster.
@@ -60,7 +62,10 @@ impl Problem {
     #[must_use]
     pub fn into_finding(self) -> Finding {
         let title = self.title.strip_prefix("The ").map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));
-        let message = self.message.unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
+        let mut message = self.message.unwrap_or_else(|| format!("{title}. {}", self.cause.trim_end_matches('.')));
+        if !self.health_output.is_empty() {
+            message = format!("{message}. The health check printed: {}", self.health_output);
+        }
         let finding = Finding::warning(&self.check, message, self.advice.trim_end_matches('.'));
         Finding { severity: self.severity, node_id: self.node, key: self.key, since: Some(self.since), ..finding }
     }

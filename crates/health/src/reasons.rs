@@ -7,14 +7,16 @@ use crate::{
 use swarm_access::View;
 use swarm_planner::{Filter, SLOW_START, TaskError, is_slow_start, waiting_reason};
 use swarm_state::{State, Task};
-use swarm_template::human;
-use swarm_types::{TaskState, Timestamp};
+use swarm_template::{ellipsis, human};
+use swarm_types::{GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right};
 
 const READ_LOG: &str = "Read the log of the task.";
 const CHECK_HEALTH: &str = "Read the log of the task, and check the command of the health check.";
 const CHECK_IMAGE: &str = "Check the name and the tag of the image, and the login to its registry.";
 const RUN_IN_FOREGROUND: &str = "Run the program in the foreground, or make the service a job.";
 const CHECK_COMMAND: &str = "Check the command and the image of the service.";
+/// The output of a health check may be a whole page. `swarm inspect` of the task shows all of it.
+const OUTPUT_WIDTH_MAX: usize = 300;
 
 #[derive(Default)]
 pub struct Reason {
@@ -33,13 +35,33 @@ impl Reason {
         let text = &task.status.err;
         let template = state.spec(task.spec).map(|spec| &spec.template);
         let Some(error) = TaskError::of(task) else { return explain_phase(state, task, now) };
+        let cause = task.status.cause.as_deref();
+        let oom_killed = cause.is_some_and(|cause| cause.oom_killed);
+        let shortage = cause.map(|cause| describe_shortage(&cause.shortage)).unwrap_or_default();
         match error {
             _ if View::is_private_error(text) => Self::new(text, ""),
+            _ if cause.is_some_and(|cause| cause.engine_stopped) => {
+                Self::new("the container ended because its engine or its host stopped", "")
+            }
+            TaskError::Unhealthy if oom_killed => {
+                explain_oom_kill("the container failed its health check", "one of its processes", template)
+            }
+            TaskError::Exit { code, .. } if oom_killed => {
+                let victim = if code == "137" { "it" } else { "one of its processes" };
+                explain_oom_kill(&format!("the container exited with code {code}"), victim, template)
+            }
             TaskError::Unhealthy => Self::new("the container failed its health check", CHECK_HEALTH),
-            TaskError::Exit { code, detail } => explain_exit(code, detail, template.map_or(0, |template| limits(template).memory_bytes)),
+            TaskError::Exit { code, detail } => explain_exit(code, detail),
             TaskError::MissingImage { cause: "", detail } => Self::new(format!("the image is not available: {detail}"), CHECK_IMAGE),
             TaskError::MissingImage { cause, .. } => {
                 Self::new(format!("the image {} is not available: {cause}", template.map_or("", image_name)), CHECK_IMAGE)
+            }
+            // The nodes that another filter has rejected may be more, but more resources would let the task run.
+            TaskError::NoNode(_) if !shortage.is_empty() => {
+                Self::new(format!("there is {text}: the best node lacks {shortage}"), placement_advice(Filter::Resource))
+            }
+            TaskError::Volume if !shortage.is_empty() => {
+                Self::new(format!("{text}: the node lacks {shortage}"), "Lower the reservations of the service, or of others on that node.")
             }
             TaskError::NoNode(filter) => Self::new(format!("there is {text}"), placement_advice(filter)),
             TaskError::Command(cause) => Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND),
@@ -63,19 +85,61 @@ impl Reason {
     }
 }
 
-/// The agent reports Docker's texts, which do not tell whether the kernel killed a container for its memory.
-fn explain_exit(code: &str, detail: &str, memory_limit: u64) -> Reason {
+/// Returns the start of what the task's failed health check printed, as one line. Empty for a principal that may not read logs.
+///
+/// A [`Reason`] never quotes it, because reasons are stored in deployments and leave the cluster in alerts.
+#[must_use]
+pub fn health_output(view: &View, task: &Task) -> String {
+    let cause = task.status.cause.as_ref().filter(|_| view.principal.rights.has(Right::Logs));
+    let words = cause.iter().flat_map(|cause| cause.health_output.split_whitespace());
+    ellipsis(&Vec::from_iter(words).join(" "), OUTPUT_WIDTH_MAX)
+}
+
+/// Returns what a task's status knows beyond Docker's error, in sentences. Empty if that is nothing.
+#[must_use]
+pub fn explain_cause(view: &View, task: &Task) -> String {
+    if task.status.cause.is_none() || task.status.err.is_empty() {
+        return String::new();
+    }
+    let reason = Reason::of(&view.state, task, task.updated_at).to_sentence(view);
+    match health_output(view, task) {
+        output if output.is_empty() => reason,
+        output => format!("{reason} The health check printed: {output}"),
+    }
+}
+
+/// The kernel also kills a container below its limit if the whole node has no memory left.
+fn explain_oom_kill(event: &str, victim: &str, template: Option<&TaskSpec>) -> Reason {
+    let text = format!("{event}: the kernel killed {victim} for lack of memory");
+    match template.map_or(0, |template| limits(template).memory_bytes) {
+        0 => Reason::new(text, "Add memory to the node, or reserve memory for the services on it."),
+        limit => Reason::new(
+            format!("{text}, with a limit of {}", human::bytes(limit as f64)),
+            "Raise the memory limit, or make the program use less.",
+        ),
+    }
+}
+
+/// Returns a list such as `0.5 CPUs and 1GiB of memory`.
+fn describe_shortage(shortage: &Resources) -> String {
+    let cpus = shortage.nano_cpus as f64 / 1e9;
+    let cpus = (shortage.nano_cpus > 0).then(|| format!("{cpus} {}", if shortage.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" }));
+    let memory = (shortage.memory_bytes > 0).then(|| format!("{} of memory", human::bytes(shortage.memory_bytes as f64)));
+    let generic = shortage.generic_resources.iter().map(|resource| match resource {
+        GenericResource::Discrete { kind, value } => format!("{value} of the resource {kind}"),
+        GenericResource::Named { kind, value } => format!("the resource {kind}={value}"),
+    });
+    Vec::from_iter(cpus.into_iter().chain(memory).chain(generic)).join(" and ")
+}
+
+fn explain_exit(code: &str, detail: &str) -> Reason {
     let (meaning, advice) = match code {
         _ if !detail.is_empty() => (detail, READ_LOG),
         "126" => (": its command is not executable", CHECK_COMMAND),
         "127" => (": a command was not found", CHECK_COMMAND),
         "132" => (": it used an instruction that this processor lacks (SIGILL)", CHECK_COMMAND),
         "134" => (": the program aborted (SIGABRT)", READ_LOG),
-        "137" if memory_limit > 0 => (
-            &*format!(": it was killed, probably because it ran out of memory at its limit of {}", human::bytes(memory_limit as f64)),
-            "Raise the memory limit, or make the program use less.",
-        ),
-        "137" => (": it was killed by an operator, or because its node ran out of memory", "Check the memory of the node."),
+        "137" => (": it was killed (SIGKILL)", READ_LOG),
         "139" => (": the program crashed with a segmentation fault (SIGSEGV)", READ_LOG),
         "143" => (": another program stopped it (SIGTERM)", READ_LOG),
         _ => ("", READ_LOG),

@@ -24,6 +24,8 @@ struct TaskRow {
     phase: Phase,
     /// Why the task waits or failed. Otherwise empty.
     reason: String,
+    /// What its failed health check printed. Empty without the right to read logs.
+    health_output: String,
     /// The time of the last change of its state.
     since: Timestamp,
     /// Whether a container has run, so that a log may exist.
@@ -141,6 +143,7 @@ impl TaskRow {
             image: state.spec(task.spec).map_or("", |spec| image_name(&spec.template)).to_owned(),
             phase: Phase::of(task, state),
             reason: Reason::of(state, task, inputs.now).to_sentence(inputs.view),
+            health_output: swarm_health::health_output(inputs.view, task),
             since: task.running_since.filter(|_| Phase::of(task, state) == Phase::Running).unwrap_or(task.updated_at),
             has_container: has_container(task),
             usage: task_usage(inputs, task),

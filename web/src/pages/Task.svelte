@@ -2,6 +2,7 @@
   import { can, live } from "../api/connection.svelte";
   import Empty from "../components/Empty.svelte";
   import Heading from "../components/Heading.svelte";
+  import HealthOutput from "../components/HealthOutput.svelte";
   import Lazy from "../components/Lazy.svelte";
   import Loaded from "../components/Loaded.svelte";
   import Prose from "../components/Prose.svelte";
@@ -29,7 +30,9 @@
   {#snippet status()}{#if task}<Status state={source.error ? "removed" : task.Phase} />{/if}{/snippet}
 </Heading>
 
-{#if task?.Reason}<p class="notice {task.Phase === 'failed' ? 'bad' : 'warn'}"><Prose text={task.Reason} /></p>{/if}
+{#if task?.Reason}
+  <p class="notice {task.Phase === 'failed' ? 'bad' : 'warn'}"><Prose text={task.Reason} /> <HealthOutput text={task.HealthOutput} /></p>
+{/if}
 {#if task && route.tab === "logs"}
   <Logs kind="task" name={task.Name} />
 {:else}

@@ -14,6 +14,7 @@
   import { can } from "../api/connection.svelte";
   import type { Page } from "../api/objects";
   import type { Problem } from "../api/schema";
+  import HealthOutput from "../components/HealthOutput.svelte";
   import Pager from "../components/Pager.svelte";
   import Prose from "../components/Prose.svelte";
   import Time from "../components/Time.svelte";
@@ -30,7 +31,7 @@
       <Pager total={problems.Total} limit={LIMIT} param="problem" />
     </header>
     <ul class="divided">
-      {#each problems.Rows as { Severity, Since, Title, Cause, Advice, Object: object, TaskID, SuggestsRollback }}
+      {#each problems.Rows as { Severity, Since, Title, Cause, HealthOutput: output, Advice, Object: object, TaskID, SuggestsRollback }}
         <li>
           <span class="symbol {Severity === 'error' ? 'bad' : 'warn'}" role="img" aria-label={Severity}>
             {#if Severity === "error"}<CircleAlert />{:else}<TriangleAlert />{/if}
@@ -40,7 +41,7 @@
               <h3>{Title}</h3>
               <small>began <Time time={Since} /></small>
             </div>
-            <p><Prose text={Cause} /></p>
+            <p><Prose text={Cause} /> <HealthOutput text={output} /></p>
             {#if Advice}<small><Prose text={Advice} /></small>{/if}
           </div>
           <div class="row wrap">

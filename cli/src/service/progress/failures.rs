@@ -86,6 +86,7 @@ pub(super) fn describe_failure(service: &str, task: &Task, hostname: Option<&str
         (state, "") => state.to_string(),
         (_, error) => error.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1),
     };
+    let cause = if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
     let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
     let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
     log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)

@@ -1,7 +1,7 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
 use crate::{
-    Health, Observations, Problem, Reason, ServiceTally, has_container, node_name,
+    Health, Observations, Problem, Reason, ServiceTally, has_container, health_output, node_name,
     reasons::to_redacted_sentence,
     slots::{Fault, FaultKind},
 };
@@ -65,6 +65,7 @@ fn describe_fault(inputs: &Observations<'_>, service: &Service, tally: &ServiceT
     Problem {
         severity: if lacks_tasks && *kind != FaultKind::Slow { Severity::Error } else { Severity::Warning },
         task_id: has_container(task).then_some(task.id),
+        health_output: health_output(inputs.view, task),
         suggests_rollback: task.spec == service.current.template && tally.lost_node.is_none() && has_recent_update(inputs, service),
         ..Problem::of_service(service, since, title, format!("{} {context}", reason.to_sentence(inputs.view)).trim(), &advice)
     }
@@ -111,6 +112,7 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
     Some(Problem {
         severity,
         task_id: failed.filter(|task| has_container(task)).map(|task| task.id),
+        health_output: failed.map(|task| health_output(inputs.view, task)).unwrap_or_default(),
         suggests_rollback: has_recent_update(inputs, service),
         ..Problem::of_service(service, since, title, &cause, "Remove the cause, and update the service again.")
     })

@@ -52,7 +52,8 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
     let verdict = if run.state == RunState::TimedOut { "timed out" } else { "failed" };
     let advice = format!("See `swarm service runs {name}`. `swarm service run {name}` starts another run.");
     let problem = Problem::of_service(service, run.started_at, format!("The last run of {name} {verdict}"), &cause, &advice);
-    Some(Problem { task_id: task.filter(|task| has_container(task)).map(|task| task.id), ..problem })
+    let health_output = task.map(|task| crate::health_output(view, task)).unwrap_or_default();
+    Some(Problem { task_id: task.filter(|task| has_container(task)).map(|task| task.id), health_output, ..problem })
 }
 
 fn describe_skipped_run(service: &Service) -> Option<Problem> {

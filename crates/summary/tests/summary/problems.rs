@@ -1,7 +1,7 @@
 use crate::world::{World, columns, replicas};
 use serde_json::json;
 use swarm_summary::{services, tasks};
-use swarm_types::{Availability, Finding, NodeState, access::UserRole};
+use swarm_types::{Availability, Finding, NodeState, TaskCause, access::UserRole};
 
 fn health(world: &World) -> Vec<String> {
     columns(&world.get(services::list, ""), "Health Running Desired")
@@ -52,7 +52,7 @@ fn one_failure_after_a_long_run_ends_with_the_restart() {
 #[test]
 fn each_cause_has_plain_words_and_a_fix_ends_it() {
     for (image, error, cause) in [
-        ("crash", "task: non-zero exit (137)", "probably because it ran out of memory at its limit of 64MiB."),
+        ("crash", "task: non-zero exit (137)", "code 137: it was killed (SIGKILL)."),
         ("crash", "task: non-zero exit (137): dockerexec: unhealthy container", "The container failed its health check."),
         ("crash", "task: non-zero exit (127)", "code 127: a command was not found."),
         ("crash", "invalid environment variable: KEY=hunter2", "Invalid environment variable <redacted>."),
@@ -69,6 +69,47 @@ fn each_cause_has_plain_words_and_a_fix_ends_it() {
         world.deploy("web", "app", replicas(1));
         world.run(8);
         assert_eq!(world.problem_text(""), "");
+    }
+}
+
+#[test]
+fn a_problem_names_what_dockers_text_omits() {
+    let oom_killed = TaskCause { oom_killed: true, ..TaskCause::default() };
+    let engine_stopped = TaskCause { engine_stopped: true, ..TaskCause::default() };
+    let limited = json!({"Limits": {"MemoryBytes": 64 << 20}});
+    let large = json!({"Reservations": {"NanoCPUs": 4_500_000_000_u64, "MemoryBytes": 9_u64 << 30}});
+    for (cause, resources, expected) in [
+        (oom_killed, limited, "code 137: the kernel killed it for lack of memory, with a limit of 64MiB."),
+        (engine_stopped, json!({}), "The container ended because its engine or its host stopped."),
+        (TaskCause::default(), large, "(insufficient resources on 1 node): the best node lacks 0.5 CPUs and 1GiB of memory."),
+    ] {
+        let mut world = World::with_nodes(1);
+        world.error = Some("task: non-zero exit (137)");
+        world.cause = cause;
+        world.deploy("web", "crash", json!({"TaskTemplate": {"Resources": resources}}));
+        let texts = world.run(20);
+        assert!(texts.iter().any(|text| text.contains(expected)), "{texts:#?}");
+    }
+}
+
+#[test]
+fn the_output_of_a_health_check_needs_the_right_to_logs_and_is_no_part_of_the_cause() {
+    let mut world = World::with_nodes(1);
+    world.error = Some("task: non-zero exit (137): dockerexec: unhealthy container");
+    world.cause.health_output = "wrong\npassword".into();
+    world.deploy("web", "crash", replicas(1));
+    world.run(20);
+    for (role, expected) in [(UserRole::Operator, "wrong password"), (UserRole::Viewer, "")] {
+        world.view.principal.rights.role = role;
+        let problem = world.find_problems().remove(0);
+        let task = world.view.state.task(problem.task_id.unwrap()).unwrap();
+        assert_eq!(world.get(tasks::detail, &format!("task={}", task.id))["HealthOutput"], expected);
+        assert!(problem.health_output == expected && !problem.cause.contains("password"), "{problem:?}");
+        let mut status = task.status.clone();
+        world.view.redact_status(&mut status);
+        for text in [problem.into_finding().message, swarm_health::explain_cause(&world.view, task), json!(status).to_string()] {
+            assert_eq!(text.contains("password"), !expected.is_empty(), "{text}");
+        }
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) struct World {
     pub(crate) findings: Vec<Finding>,
     /// The error of the image `crash`, which runs for two seconds. With `None` it keeps running.
     pub(crate) error: Option<&'static str>,
+    /// Accompanies `error`.
+    pub(crate) cause: TaskCause,
     ids: Box<dyn IdSource>,
 }
 
@@ -30,8 +32,15 @@ impl World {
         });
         let view = View { state: State::default(), principal: Principal::local() };
         let now = Timestamp::from_nanos(1_700_000_000_000_000_000);
-        let mut world =
-            Self { view, now, usage: LatestUsage::default(), findings: Vec::new(), error: Some("task: non-zero exit (3)"), ids };
+        let mut world = Self {
+            view,
+            now,
+            usage: LatestUsage::default(),
+            findings: Vec::new(),
+            error: Some("task: non-zero exit (3)"),
+            cause: TaskCause::default(),
+            ids,
+        };
         for number in 1..=count {
             let node = swarm_fixtures::ready_node(NodeId::from_random(world.ids.random()), &format!("n{number}"), now);
             world.commit(Actor::Operator, vec![Change::create(Object::Node(Arc::new(node)))]);
@@ -97,6 +106,7 @@ impl World {
             state,
             err: err.into(),
             container_status,
+            cause: self.cause.clone().into_field().filter(|_| state == TaskState::Failed),
             timestamp: self.now,
             ..TaskStatus::default()
         })

@@ -41,7 +41,8 @@ pub(crate) fn inspect(_: &Context, request: &ApiRequest, view: &View) -> ApiResu
 pub(crate) fn to_api(view: &View, task: &Task) -> Option<swarm_types::Task> {
     let mut api_task = view.state.api_task(task)?;
     view.redact(&mut api_task.spec);
-    view.redact_error(&mut api_task.status.err);
+    view.redact_status(&mut api_task.status);
+    api_task.explanation = swarm_health::explain_cause(view, task);
     if api_task.spec.network_attachment_spec.is_none() {
         api_task.spec.runtime.clear();
     }
