@@ -13,6 +13,7 @@ use crate::network::{self, NetworkCommand};
 use crate::node::{self, NodeCommand};
 use crate::output::{help_width, print, print_line, print_to_stderr};
 use crate::payload::{self, ConfigCommand, SecretCommand};
+use crate::registry::{self, RegistryCommand};
 use crate::route::{self, RouteCommand};
 use crate::service::{self, ServiceCommand};
 use crate::stack::{self, StackCommand};
@@ -62,6 +63,9 @@ enum RootCommand {
     /// Manage networks
     #[command(subcommand, override_usage = "COMMAND")]
     Network(NetworkCommand),
+    /// Manage the logins to registries
+    #[command(subcommand, override_usage = "COMMAND")]
+    Registry(RegistryCommand),
     /// Show the routes of the reverse proxy
     #[command(subcommand, override_usage = "COMMAND")]
     Route(RouteCommand),
@@ -199,6 +203,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Secret(command) => payload::run_secret(command, invocation, &cli).await,
             RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
+            RootCommand::Registry(command) => registry::run(command, invocation, &cli).await,
             RootCommand::Route(command) => route::run(command, invocation, &cli).await,
             RootCommand::User(command) => user::run(command, invocation, &cli).await,
             RootCommand::Ui(args) => ui::run(&args, invocation, &cli).await,

@@ -22,6 +22,7 @@ mod payload;
 mod prompt;
 mod prune;
 mod query;
+mod registry;
 mod render;
 mod revisions;
 mod route;

@@ -27,6 +27,7 @@ pub mod node_streams;
 pub mod peer;
 pub mod raft;
 pub mod recovery;
+mod registries;
 mod routes;
 mod schedule_monitoring;
 pub mod server;

@@ -189,7 +189,7 @@ impl Gateway {
             Handler::Reconnect => host.reconnect(request).await,
             Handler::Leave => host.leave(&target.query).await,
             Handler::Unlock => host.unlock(request).await,
-            Handler::Distribution => pinning.distribution(request, target, name).await,
+            Handler::Distribution => pinning.distribution(request, target, name, socket == Socket::NodeStream).await,
             Handler::Build => {
                 manager.require_manager()?;
                 build_image(node.images.clone(), request, target).await

@@ -26,6 +26,7 @@ const ROUTES: &[Route] = &[
     route("HEAD", "/_ping", HOST_CLUSTER, Ping),
     route("GET", "/version", HOST_CLUSTER, Engine),
     route("GET", "/info", HOST_CLUSTER, Info),
+    route("GET", "/info", NODE, Engine),
     route("GET", "/events", HOST, Events),
     route("GET", "/events", CLUSTER, EventsOfAllNodes),
     route("GET", "/events", NODE, EngineEvents),

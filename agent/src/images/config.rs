@@ -4,6 +4,7 @@ use super::ImageError;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, de::Error as _};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use swarm_protocol::images::{ImageCopy, ImageManifest, ImageName};
 use swarm_types::{Platform, Timestamp};
 
@@ -27,8 +28,16 @@ pub(super) struct Layer {
 
 impl ImageConfig {
     /// Accepts what a source says about `name`. Every config of another node passes this check.
-    pub(super) fn verify(manifest: ImageManifest, name: &ImageName, is_source_trusted: bool) -> Result<Self, ImageError> {
-        if is_source_trusted || name.digest() == Some(&digest_of(manifest.config.as_bytes())) {
+    ///
+    /// `recorded` holds the configs that a manager has read from the registry's manifest for `name`.
+    pub(super) fn verify(
+        manifest: ImageManifest,
+        name: &ImageName,
+        is_source_trusted: bool,
+        recorded: &BTreeSet<String>,
+    ) -> Result<Self, ImageError> {
+        let digest = digest_of(manifest.config.as_bytes());
+        if is_source_trusted || name.digest() == Some(&digest) || recorded.contains(&digest) {
             return Self::parse(manifest);
         }
         Err(ImageError::WrongImage(name.to_string()))
@@ -93,6 +102,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_digest_of_a_registry_needs_a_recorded_config() {
+        let config = r#"{"rootfs": {}}"#;
+        let name = ImageName::parse(&format!("pay@{}", digest_of(b"manifest"))).unwrap();
+        for (recorded, is_accepted) in [(config, true), ("other", false)] {
+            let manifest = ImageManifest { config: config.to_owned(), layer_sizes: Vec::new() };
+            assert_eq!(ImageConfig::verify(manifest, &name, false, &[digest_of(recorded.as_bytes())].into()).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
     fn a_config_needs_the_requested_digest_or_a_trusted_source() {
         let config = r#"{"rootfs": {}}"#;
         let [right, wrong] = [config, "other"].map(|text| format!("pay@{}", digest_of(text.as_bytes())));
@@ -101,7 +120,7 @@ mod tests {
         {
             let manifest = ImageManifest { config: config.to_owned(), layer_sizes: Vec::new() };
             assert_eq!(
-                ImageConfig::verify(manifest, &ImageName::parse(name).unwrap(), is_trusted).is_ok(),
+                ImageConfig::verify(manifest, &ImageName::parse(name).unwrap(), is_trusted, &BTreeSet::new()).is_ok(),
                 is_accepted,
                 "{name} {is_trusted}"
             );

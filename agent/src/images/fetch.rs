@@ -66,13 +66,7 @@ impl Images {
     /// future cancels the transfer, unless another caller waits for it.
     pub(crate) async fn ensure(&self, request: &FindImageRequest) -> Result<bool, ImageError> {
         let name = &request.name;
-        let transfer = {
-            let mut transfers = self.incoming.0.lock().expect("the lock is not poisoned");
-            transfers.retain(|_, transfer| transfer.strong_count() > 0);
-            let transfer = transfers.get(name).and_then(Weak::upgrade).unwrap_or_default();
-            transfers.insert(name.clone(), Arc::downgrade(&transfer));
-            transfer
-        };
+        let transfer = self.join_transfer(name);
         let _turn = transfer.turn.lock().await;
         let has_copy = self.keep_if_present(name, request.kind).await?.is_some();
         if has_copy && name.digest().is_some() {
@@ -83,9 +77,37 @@ impl Images {
             search => search?,
         };
         let Choice::Source(..) = choose_image(name, &search, Purpose::Container { has_copy })? else { return Ok(has_copy) };
-        let fetched = self.fetch(request, search.sources, &transfer).await;
+        let fetched = self.fetch(request, search, &transfer).await;
         transfer.state().progress.clear();
         fetched.map(|()| true)
+    }
+
+    /// Like [`Self::ensure`], for a registry's digest whose pull has failed. The sources are the nodes that have run the service.
+    pub(crate) async fn ensure_from_service(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+        service: swarm_types::ServiceId,
+    ) -> Result<bool, ImageError> {
+        let request = FindImageRequest { service: Some(service), ..FindImageRequest::new(name, kind) };
+        let transfer = self.join_transfer(name);
+        let _turn = transfer.turn.lock().await;
+        let search = self.managers()?.find(&request).await?;
+        // A manager of 0.1 ignores the service, and would offer the copies of other stacks.
+        if search.sources.is_empty() || (kind == SearchKind::ForRestrictedTask && search.recorded_configs.is_empty()) {
+            return Ok(false);
+        }
+        let fetched = self.fetch(&request, search, &transfer).await;
+        transfer.state().progress.clear();
+        fetched.map(|()| true)
+    }
+
+    fn join_transfer(&self, name: &ImageName) -> Arc<Transfer> {
+        let mut transfers = self.incoming.0.lock().expect("the lock is not poisoned");
+        transfers.retain(|_, transfer| transfer.strong_count() > 0);
+        let transfer = transfers.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        transfers.insert(name.clone(), Arc::downgrade(&transfer));
+        transfer
     }
 
     /// Describes the transfer of the image for a task's status.
@@ -129,16 +151,22 @@ impl Images {
         }
     }
 
-    pub(super) async fn fetch_config_in_time(&self, source: &ImageSource, request: &FindImageRequest) -> Result<ImageConfig, ImageError> {
-        timeout(CONFIG_TIMEOUT, self.fetch_config(source, request)).await.map_err(|_| ImageError::Broken)?
+    pub(super) async fn fetch_config_in_time(
+        &self,
+        source: &ImageSource,
+        request: &FindImageRequest,
+        recorded: &BTreeSet<String>,
+    ) -> Result<ImageConfig, ImageError> {
+        timeout(CONFIG_TIMEOUT, self.fetch_config(source, request, recorded)).await.map_err(|_| ImageError::Broken)?
     }
 
-    async fn fetch(&self, request: &FindImageRequest, mut sources: Vec<ImageSource>, transfer: &Transfer) -> Result<(), ImageError> {
+    async fn fetch(&self, request: &FindImageRequest, search: FindImageResponse, transfer: &Transfer) -> Result<(), ImageError> {
+        let FindImageResponse { mut sources, ref recorded_configs, .. } = search;
         let name = &request.name;
         if name.digest().is_none() {
             sources.truncate(1);
         }
-        let fetch_config = |source, _| async move { self.fetch_config_in_time(&source, request).await };
+        let fetch_config = |source, _| async move { self.fetch_config_in_time(&source, request, recorded_configs).await };
         let config = self.with_retries(request, sources.clone(), 0, fetch_config).await?;
         let pinned = config.pinned_name(name);
         let present = self.keep_if_present(&pinned, request.kind).await?;

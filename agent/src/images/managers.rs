@@ -13,12 +13,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_protocol::{
     headers,
-    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImagePart, TransferStatus},
+    images::{CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageManifest, ImagePart, TransferStatus},
     node_stream::StreamCall,
     paths,
 };
 use swarm_rpc::{ConnectOptions, Connection};
-use swarm_types::{NodeId, limits::STATUS_TEXT_BYTES_MAX};
+use swarm_types::{NodeId, RegistryAuth, limits::STATUS_TEXT_BYTES_MAX};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -55,6 +55,10 @@ impl ImageRpc {
 
     pub(super) async fn needed(&self, names: &BTreeSet<String>) -> Result<BTreeSet<String>, ImageError> {
         self.call(paths::IMAGES_NEEDED, names).await
+    }
+
+    pub(super) async fn credentials(&self, request: &CredentialsRequest) -> Result<Option<RegistryAuth>, ImageError> {
+        self.call(paths::IMAGES_CREDENTIALS, request).await
     }
 
     pub(super) async fn fetch(&self, source: NodeId, image: &FindImageRequest, part: ImagePart) -> Result<PartReader, ImageError> {

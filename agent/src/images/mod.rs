@@ -4,8 +4,8 @@
 //! `archive` hands them to the engine.
 //!
 //! Invariants:
-//! - The engine receives a layer only if its digest is in the config, and the config only if it has the requested digest or the managers
-//!   trust its source (`ImageConfig::verify`).
+//! - The engine receives a layer only if its digest is in the config, and the config only if it has the requested digest, a manager has
+//!   recorded it for that digest, or the managers trust its source (`ImageConfig::verify`).
 //! - An image gets the agent's tag only after the engine has loaded it completely. The operator's tags never move.
 //! - Temporary files have no names, so a crash leaves none behind.
 //! - The digest of its config names an image between nodes, because the ids differ between the engines' stores.
@@ -36,8 +36,8 @@ use config::ImageConfig;
 use engine::ImageEngine;
 use futures_util::future::join_all;
 use resolution::{Choice, Purpose, choose_image, required_search};
-use std::{path::PathBuf, sync::Arc};
-use swarm_protocol::images::{FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind};
 use tokio::sync::watch;
 
 /// Cheap to clone.
@@ -115,7 +115,7 @@ impl Images {
             if source.is_trusted {
                 return Some(source);
             }
-            match self.fetch_config_in_time(&source, request).await.and_then(|config| config.copy()) {
+            match self.fetch_config_in_time(&source, request, &BTreeSet::new()).await.and_then(|config| config.copy()) {
                 Ok(copy) => return Some(ImageSource { copy, ..source }),
                 Err(error) => {
                     tracing::warn!(image = %request.name, source = source.hostname, error = %chain(&error), "ignored a source of an image")
@@ -133,9 +133,14 @@ impl Images {
         Ok(copy.map(|copy| ImageSource { node, hostname: "this node".to_owned(), copy, is_trusted: true }))
     }
 
+    /// Returns `None` if no stored login applies.
+    pub(crate) async fn request_credentials(&self, request: &CredentialsRequest) -> Result<Option<swarm_types::RegistryAuth>, ImageError> {
+        self.managers()?.credentials(request).await
+    }
+
     /// Makes the source keep the image under the digest of its config, and returns that name.
     pub(crate) async fn pin(&self, source: &ImageSource, name: &ImageName) -> Result<ImageName, ImageError> {
-        Ok(self.fetch_config(source, &FindImageRequest::new(name, SearchKind::ForClient)).await?.pinned_name(name))
+        Ok(self.fetch_config(source, &FindImageRequest::new(name, SearchKind::ForClient), &BTreeSet::new()).await?.pinned_name(name))
     }
 
     /// Whether the engine lists an image under exactly this name.
@@ -153,14 +158,19 @@ impl Images {
         Ok(Some(references::container_reference(&image, name, is_containerd)))
     }
 
-    async fn fetch_config(&self, source: &ImageSource, request: &FindImageRequest) -> Result<ImageConfig, ImageError> {
+    async fn fetch_config(
+        &self,
+        source: &ImageSource,
+        request: &FindImageRequest,
+        recorded: &BTreeSet<String>,
+    ) -> Result<ImageConfig, ImageError> {
         let managers = self.managers()?;
         let manifest = if source.node == managers.node_id() {
             self.pin_here(&ImageQuery::new(&request.name, source.is_trusted)).await?
         } else {
             managers.fetch(source.node, request, ImagePart::Manifest).await?.read_manifest().await?
         };
-        ImageConfig::verify(manifest, &request.name, source.is_trusted)
+        ImageConfig::verify(manifest, &request.name, source.is_trusted, recorded)
     }
 
     fn managers(&self) -> Result<ImageRpc, ImageError> {

@@ -61,9 +61,11 @@ pub(super) fn choose_image<'a>(name: &'a ImageName, search: &'a FindImageRespons
                 let newer = newest.filter(|(_, build)| tag.is_none_or(|tag| tag.copy.tagged_at < build.copy.created_at));
                 chosen = newer.map(|(pinned, build)| (pinned, build)).or(chosen);
             }
+            // The containerd store does not tell that it has pulled an image.
+            let is_from_registry = |source: &ImageSource| source.copy.is_in_registry || !search.recorded_configs.is_empty();
             match chosen {
                 // The registry of a pulled image is only unavailable. Its copy may be old, and is for one platform.
-                Some((_, source)) if kind == SearchKind::ForService && source.copy.is_in_registry => Ok(Choice::NoSource),
+                Some((_, source)) if kind == SearchKind::ForService && is_from_registry(source) => Ok(Choice::NoSource),
                 Some((name, source)) => Ok(Choice::Source(name, source)),
                 None => without_source(),
             }
@@ -106,6 +108,7 @@ mod tests {
             sources: sources(facts, "other"),
             is_incomplete: facts.contains("silent"),
             ignored_worker: facts.contains("worker").then(String::new),
+            recorded_configs: facts.contains("recorded").then(String::new).into_iter().collect(),
             ..FindImageResponse::default()
         };
         match choose_image(name, &search, purpose) {
@@ -136,6 +139,7 @@ mod tests {
             (ForClient, "silent deployed:fetch:5", true, "deployed:fetch:5"),
             (ForClient, "silent other:tag:1 deployed:fetch:5", true, "deployed:fetch:5"),
             (ForService, "other:pull:1", false, "none"),
+            (ForService, "recorded own:tag:1", false, "none"),
             (ForService, "worker own:pull:1", false, "none"),
             (ForService, "worker", true, "only on a worker"),
             (ForService, "worker deployed:fetch:5", true, "deployed:fetch:5"),

@@ -32,7 +32,8 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
         _ => None,
     };
     let resolve = !flags.service.no_resolve_image.unwrap_or_default();
-    let warning = pin::pin(&mut spec.task_template, resolve, auth.as_ref(), cli).await;
+    let access = pin::RegistryAccess { auth: auth.as_ref(), stack: swarm_types::access::stack_of(&spec.labels) };
+    let warning = pin::pin(&mut spec.task_template, resolve, access, cli).await;
     let created: CreateResponse = cli.api.post_with_auth("/services/create", &spec, auth.as_ref()).await?;
     for warning in created.warnings.into_iter().flatten().chain(warning) {
         warn(&warning);

@@ -7,16 +7,13 @@ use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::deploy::BuildLogin;
-use swarm_types::{RegistryAuth, validate::ImageReference};
-
-/// The key of Docker Hub in `config.json`.
-const DOCKER_HUB: &str = "https://index.docker.io/v1/";
+use swarm_types::{RegistryAuth, server_address, validate::ImageReference};
 
 /// Returns the credentials for the image's registry, or `None` if none are stored.
 pub(crate) fn for_image(image: &str, cli: &Cli) -> CliResult<Option<RegistryAuth>> {
     // The daemon rejects invalid image references.
     let Ok(image) = ImageReference::parse(image) else { return Ok(None) };
-    let server = if image.domain == "docker.io" { DOCKER_HUB } else { &image.domain };
+    let server = server_address(&image.domain);
     Ok(for_server(server, &cli.config.other)?.map(|json| RegistryAuth::of_json(&json)))
 }
 
@@ -27,7 +24,7 @@ pub(crate) fn for_build(is_named: impl Fn(&str) -> bool, cli: &Cli) -> BTreeMap<
     let mut logins = BTreeMap::new();
     for server in BTreeSet::from_iter(sections.flat_map(serde_json::Map::keys)) {
         let host = server.rsplit("://").next().and_then(|rest| rest.split('/').next()).filter(|host| is_named(host));
-        let Some(domain) = (server == DOCKER_HUB).then_some("docker.io").or(host) else { continue };
+        let Some(domain) = (server == server_address("docker.io")).then_some("docker.io").or(host) else { continue };
         match for_server(server, &cli.config.other) {
             Ok(Some(login)) => {
                 let text = |key: &str| login[key].as_str().map(str::to_owned);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_client::paths;
 use swarm_engine_api::decode_value;
-use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, canary::CanaryPolicy};
+use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, access::stack_of, canary::CanaryPolicy, distribution::keep_pin};
 
 /// The fields of a service that an update needs. Writes fail if the service changed after it was read.
 #[derive(Debug, Deserialize)]
@@ -92,7 +92,9 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
     };
     let warning = if flags.image.is_some() {
         let resolve = !flags.service.no_resolve_image.unwrap_or_default();
-        pin::pin(&mut after.task_template, resolve, auth.as_ref(), cli).await
+        let access = pin::RegistryAccess { auth: auth.as_ref(), stack: stack_of(&before.labels) };
+        let failure = pin::pin(&mut after.task_template, resolve, access, cli).await;
+        failure.map(|unpinned| keep_pin(&before.task_template, &mut after.task_template).unwrap_or(unpinned))
     } else {
         None
     };

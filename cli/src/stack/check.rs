@@ -5,7 +5,7 @@ use super::images::CONCURRENT_QUERIES_MAX;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
-use crate::service::pin::query_distribution;
+use crate::service::pin::{RegistryAccess, query_distribution};
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 use swarm_client::paths;
@@ -60,7 +60,8 @@ async fn check_image(spec: &ServiceSpec, stack: &str, grants: &Grants, cli: &Cli
     let name = image.familiar();
     let grant = Grant::new(GrantKind::Image, repository);
     // Only an admin learns which foreign images the nodes have.
-    let Some(distribution) = query_distribution::<serde_json::Value>(&image, None, cli).await else {
+    let Some(distribution) = query_distribution::<serde_json::Value>(&image, RegistryAccess { auth: None, stack: Some(stack) }, cli).await
+    else {
         warn(&format!("WARNING: no registry offers image {name} without a login; if only nodes have it, the stack needs {grant}"));
         return None;
     };

@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_compose::IMAGE_LABEL;
 use swarm_types::deploy::StackSpec;
+use swarm_types::distribution::keep_stack_pin;
 use swarm_types::{ContainerSpec, RegistryAuth, Service, ServiceSpec, TaskSpec};
 
 /// Registries limit the rate of their clients.
@@ -51,7 +52,7 @@ impl Credentials {
     }
 }
 
-/// Queries each distinct image once. Unless `mode` is `always`, a service with an unchanged image keeps its deployed digest.
+/// Queries each distinct image once. An unchanged image keeps its deployed digest, unless `mode` is `always` and its look-up succeeds.
 pub(super) async fn pin_all(
     specs: impl Iterator<Item = &mut ServiceSpec>,
     stack: &str,
@@ -59,13 +60,7 @@ pub(super) async fn pin_all(
     credentials: &Credentials,
     cli: &Cli,
 ) -> CliResult {
-    let deployed: Vec<Service> = match mode {
-        ResolveImage::Always => Vec::new(),
-        ResolveImage::Changed | ResolveImage::Never => {
-            cli.api.get(&with_stack_filter(Filters::default(), stack).url("/services", &[])).await?
-        }
-    };
-    let deployed: BTreeMap<_, _> = deployed.iter().map(|service| (&service.spec.name, &service.spec)).collect();
+    let deployed = if mode == ResolveImage::Always { BTreeMap::new() } else { read_deployed(stack, cli).await? };
     let mut by_image: BTreeMap<String, Vec<&mut ServiceSpec>> = BTreeMap::new();
     for spec in specs {
         match deployed.get(&spec.name).filter(|before| before.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL)) {
@@ -73,14 +68,27 @@ pub(super) async fn pin_all(
             None => by_image.entry(image_of(spec).to_owned()).or_default().push(spec),
         }
     }
-    let queries = stream::iter(by_image).map(async |(image, specs)| {
+    let queries = stream::iter(by_image).map(async |(image, mut specs)| {
         let mut pinned = TaskSpec { container_spec: Some(ContainerSpec { image, ..ContainerSpec::default() }), ..TaskSpec::default() };
-        let warning = pin::pin(&mut pinned, mode != ResolveImage::Never, credentials.0.get(&specs[0].name), cli).await;
-        specs.into_iter().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
-        warning
+        let access = pin::RegistryAccess { auth: credentials.0.get(&specs[0].name), stack: Some(stack) };
+        let warning = pin::pin(&mut pinned, mode != ResolveImage::Never, access, cli).await;
+        specs.iter_mut().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
+        warning.map(|warning| (warning, specs))
     });
-    queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.iter().flatten().for_each(|warning| warn(warning));
+    let failures: Vec<_> = queries.buffered(CONCURRENT_QUERIES_MAX).collect::<Vec<_>>().await.into_iter().flatten().collect();
+    let deployed = if mode == ResolveImage::Always && !failures.is_empty() { read_deployed(stack, cli).await? } else { deployed };
+    for (unpinned, specs) in failures {
+        // The manager would keep the digests too, but Docker's warning would then be wrong.
+        let keep = |spec: &mut ServiceSpec| keep_stack_pin(deployed.get(&spec.name)?, spec);
+        let warnings: BTreeSet<_> = specs.into_iter().map(|spec| keep(spec).unwrap_or_else(|| unpinned.clone())).collect();
+        warnings.iter().for_each(|warning| warn(warning));
+    }
     Ok(())
+}
+
+async fn read_deployed(stack: &str, cli: &Cli) -> CliResult<BTreeMap<String, ServiceSpec>> {
+    let services: Vec<Service> = cli.api.get(&with_stack_filter(Filters::default(), stack).url("/services", &[])).await?;
+    Ok(services.into_iter().map(|service| (service.spec.name.clone(), service.spec)).collect())
 }
 
 fn image_of(spec: &ServiceSpec) -> &str {

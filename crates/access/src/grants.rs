@@ -139,12 +139,16 @@ fn parse_registry(text: &str) -> Option<String> {
 /// Returns the grant that a stack lacks to name this image. Docker's default registry needs none.
 #[must_use]
 pub fn missing_registry_grant(grants: &Grants, image: &ImageReference) -> Option<Grant> {
+    let is_default_registry = image.familiar() != image.to_string();
+    (!is_default_registry && !grants_repository(grants, image)).then(|| Grant::new(GrantKind::Registry, &image.domain))
+}
+
+/// Whether a grant names the repository of the image, or a prefix of it.
+pub(crate) fn grants_repository(grants: &Grants, image: &ImageReference) -> bool {
     let repository = ImageReference { tag: None, digest: None, ..image.clone() };
     let name = repository.to_string();
     let covers = |prefix: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    let is_default_registry = repository.familiar() != name;
-    let is_allowed = is_default_registry || grants.values(GrantKind::Registry).any(covers) || grants.has(GrantKind::Image, &name);
-    (!is_allowed).then(|| Grant::new(GrantKind::Registry, &image.domain))
+    grants.values(GrantKind::Registry).any(covers) || grants.has(GrantKind::Image, &repository.familiar())
 }
 
 /// `PATH[:ro]`.

@@ -19,6 +19,7 @@ mod grants;
 mod payloads;
 mod policy;
 mod quota;
+mod registry_logins;
 mod scaling;
 
 pub use admission::{Admission, check_sidecar_group, check_stack, check_task_access, complete_admin_limits, stack_host_access};
@@ -27,5 +28,6 @@ pub use payloads::{check_new_payload_data, check_version_space, payload_usage};
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName};
 pub use quota::{check_quota, stack_usage};
+pub use registry_logins::{check_login_scope, login_for_lookup, login_for_service, login_for_template};
 pub use scaling::scaled_spec;
 pub use view::{REDACTED, View};

@@ -98,6 +98,8 @@ pub const LIST_CONFIG_VERSIONS: &str = "/swarm/config-versions";
 pub fn list_node_devices(id: &str) -> String {
     format!("/swarm/nodes/{}/devices", percent_encode(id))
 }
+/// `GET`: List the stored logins to registries.
+pub const LIST_REGISTRY_LOGINS: &str = "/swarm/registries";
 /// `GET`: List the routes of the reverse proxy with their certificates and problems.
 pub const LIST_ROUTES: &str = "/swarm/routes";
 /// `GET`: Describe the schedule of a job and its last runs.
@@ -169,6 +171,14 @@ pub const REMOVE_SESSIONS: &str = "/swarm/sessions";
 /// `POST`: Remove the objects and the history of a stack in one write.
 pub fn remove_stack(id: &str) -> String {
     format!("/swarm/stacks/{}/remove", percent_encode(id))
+}
+/// `DELETE`: Remove the login to a registry.
+pub fn remove_registry_login(id: &str) -> String {
+    format!("/swarm/registries/{}", percent_encode(id))
+}
+/// `POST`: Store or replace the login to a registry.
+pub fn store_registry_login(id: &str) -> String {
+    format!("/swarm/registries/{}/login", percent_encode(id))
 }
 /// `DELETE`: Remove a user.
 pub fn remove_user(id: &str) -> String {

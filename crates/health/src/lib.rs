@@ -19,7 +19,7 @@ mod observations;
 mod problem;
 mod rules;
 
-pub use observations::Observations;
+pub use observations::{LoginFailure, LoginOwner, Observations};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};

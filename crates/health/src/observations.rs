@@ -1,6 +1,7 @@
 //! Defines the input of the rules.
 
 use crate::tally::Tally;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use swarm_access::View;
 use swarm_types::{Finding, ServiceId, Timestamp, routes::RouteList};
@@ -16,4 +17,30 @@ pub struct Observations<'a> {
     pub findings: &'a [Finding],
     /// The autoscaler's message for each service that cannot follow its load.
     pub autoscale_obstacles: &'a BTreeMap<ServiceId, String>,
+    pub login_failures: &'a [LoginFailure],
+}
+
+/// Credentials for a registry that have failed the leader's last check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LoginFailure {
+    pub owner: LoginOwner,
+    pub registry: String,
+    pub error: String,
+    pub since: Timestamp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LoginOwner {
+    Cluster,
+    Stack(String),
+    /// A client has sent the credentials with the service.
+    Service(ServiceId),
+}
+
+impl LoginOwner {
+    #[must_use]
+    pub fn of(login: &swarm_state::RegistryLogin) -> Self {
+        login.stack.clone().map_or(Self::Cluster, Self::Stack)
+    }
 }

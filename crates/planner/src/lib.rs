@@ -75,6 +75,7 @@ pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, 
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, record_revision, service_revisions};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
+pub use scheduler::filters::runs_on;
 pub use scheduler::placement_preview::{PlacementForecast, preview_placement};
 pub use scheduler::standalone::{PlaceContainerError, matching_nodes, place_container};
 pub use service_status::{job_size, replicas, service_status};

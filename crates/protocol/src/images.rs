@@ -263,7 +263,8 @@ pub struct FindImageResponse {
     pub ignored_worker: Option<String>,
     /// The hostname of another node that pulls the image for the cluster.
     pub puller: Option<String>,
-    /// The digests of the configs that a manager has read from the registry's manifest. Set only for [`FindImageRequest::service`].
+    /// The digests of the configs that a manager has read from the registry's manifest. Set for [`FindImageRequest::service`],
+    /// and for a client's tag that a service has from a registry.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub recorded_configs: BTreeSet<String>,
 }

@@ -9,7 +9,7 @@ use super::{
     cluster::{self, audit_log, backup, doctor, events, survey::LEADER_FAULTS_PATH},
     networks::{self, diagnose},
     nodes::{self, rebalance},
-    payloads,
+    payloads, registries,
     request::ApiRequest,
     routes,
     services::{self, logs, revisions, schedules, tasks},
@@ -135,6 +135,18 @@ declare_endpoints! {
     /// - `slot`: Binds only this slot, such as `db.2`, and ignores `from`.
     endpoint("POST", "/swarm/volumes/{id}/adopt", "volume.adopt", Cluster, Write(|c, r| records::adopt(c, r).boxed()))
         => adopt_volume() -> 200;
+    /// List the stored logins to registries. Serves `swarm registry ls`. The response has no passwords.
+    endpoint("GET", "/swarm/registries", "registry.list", Right::Read, LeaderRead(registries::list))
+        => list_registry_logins() -> 200 Vec<swarm_types::RegistryLoginStatus>;
+    /// Store or replace the login to a registry. Serves `swarm registry login`. It restarts no task. A login that the registry refuses is
+    /// not stored. A helper, and a login without a stack, need the right `cluster`.
+    /// - `stack`: The default is the whole cluster.
+    endpoint("POST", "/swarm/registries/{id}/login", "registry.store", Deploy, Write(|c, r| registries::log_in(c, r).boxed()))
+        => store_registry_login(swarm_types::RegistryLoginRequest) -> 200 UpdateResponse;
+    /// Remove the login to a registry. Serves `swarm registry logout`.
+    /// - `stack`: The default is the whole cluster.
+    endpoint("DELETE", "/swarm/registries/{id}", "registry.remove", Deploy, Write(|c, r| registries::log_out(c, r).boxed()))
+        => remove_registry_login() -> 204;
     /// List users. An admin of named stacks sees only the users whose rights its own include.
     endpoint("GET", "/swarm/users", "user.list", Users, Read(users::list)) => list_users() -> 200 Vec<User>;
     /// Inspect a user. Serves `swarm user inspect`.
@@ -501,7 +513,8 @@ mod tests {
                 matches!(handler, LeaderRead(_)),
                 *method == "GET"
                     && (path.starts_with("/nodes")
-                        || [LEADER_FAULTS_PATH, "/swarm/volume-moves", "/swarm/services/{id}/autoscale"].contains(path)),
+                        || [LEADER_FAULTS_PATH, "/swarm/registries", "/swarm/volume-moves", "/swarm/services/{id}/autoscale"]
+                            .contains(path)),
                 "{method} {path}"
             );
         }

@@ -10,8 +10,10 @@ mod canaries;
 pub(crate) mod certificates;
 pub(crate) mod deployer;
 mod hints;
+mod image_manifests;
 mod payloads;
 mod planner;
+mod registry_logins;
 mod root_rotation;
 mod volume_moves;
 mod volume_records;
@@ -49,6 +51,8 @@ impl Dependencies {
             let dispatcher = it.dispatcher.clone();
             certificates::Certificates::new(Arc::new(move |index| dispatcher.clone().wait_for_proxies(index).boxed()))
         });
+        start.run(|it, _| registry_logins::RegistryLogins::new(it.context.clone()));
+        start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));
         start.run(|_, _| root_rotation::RootRotation);
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
     }

@@ -7,7 +7,7 @@ use swarm_protocol::{
     FromManager,
     images::{ImageCopy, ImageList, ImageQuery, ImageSearch, ImageSearchRequest, ImageSource, SearchMethod},
 };
-use swarm_types::{NodeId, Role};
+use swarm_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
 /// Every honest source of a digest has the same image. The wait keeps the quick response of a dishonest one from hiding them.
@@ -27,12 +27,8 @@ pub(super) async fn search_sessions(shared: &DispatcherState, request: &ImageSea
         let sessions = shared.sessions.lock().expect("the lock is not poisoned");
         let (request_id, responses_rx) = shared.image_searches.add(sessions.len());
         for (node, session) in sessions.iter().filter(|(node, session)| session.services.has_images && nodes.contains(node)) {
-            // The image that a worker has pulled cannot be verified.
-            let accepts_registry_digest = query.accepts_registry_digest && state.node(*node).is_some_and(|node| node.role == Role::Manager);
             let message = match method {
-                SearchMethod::ByName => {
-                    FromManager::FindImage { request_id, query: ImageQuery { accepts_registry_digest, ..query.clone() } }
-                }
+                SearchMethod::ByName => FromManager::FindImage { request_id, query: query.clone() },
                 SearchMethod::ByList => FromManager::ListImages { request_id },
             };
             outstanding.extend(session.calls_tx.try_send(Box::new(message)).is_ok().then_some(*node));

@@ -18,6 +18,7 @@ pub use routes::private_router;
 
 use crate::{
     events::{Actor, ClusterEvent, EventLog},
+    registries::CredentialHelpers,
     store::Store,
 };
 use axum::body::Body;
@@ -85,6 +86,7 @@ pub struct NodeStreams {
     events: EventLog,
     pending: Arc<Mutex<HashMap<(NodeId, StreamId), PendingStream>>>,
     image_searches: Arc<images::RecentSearches>,
+    pub(crate) helpers: Arc<CredentialHelpers>,
 }
 
 /// A stream that waits for its node.
@@ -96,7 +98,7 @@ struct PendingStream {
 impl NodeStreams {
     #[must_use]
     pub fn new(store: Store, link: Arc<dyn StreamLink>, events: EventLog) -> Self {
-        Self { store, link, events, pending: Arc::default(), image_searches: Arc::default() }
+        Self { store, link, events, pending: Arc::default(), image_searches: Arc::default(), helpers: Arc::default() }
     }
 
     /// Opens a stream from this manager to the gateway of a node. Calls `on_break` if the stream breaks.

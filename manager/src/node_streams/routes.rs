@@ -2,7 +2,10 @@
 
 use super::{
     NodeStreams, OpenError,
-    images::{retain_needed, rules::grant_image},
+    images::{
+        retain_needed,
+        rules::{choose_login, grant_image},
+    },
     locate::find_task_container,
 };
 use crate::call::{CallError, Msgpack, caller, node_of};
@@ -13,14 +16,14 @@ use axum::{
     routing::post,
 };
 use http::StatusCode;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 use swarm_pki::Peer;
 use swarm_protocol::{
-    images::{FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName},
+    images::{CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName},
     node_stream::{AcceptStreamQuery, AccessRecord, ContainerLocation, NodeSummary, OpenStreamQuery},
     paths,
 };
-use swarm_types::{NodeId, standalone::ContainerPlacement};
+use swarm_types::{NodeId, RegistryAuth, standalone::ContainerPlacement};
 
 /// Returns the routes for the agent of `node_id`. Port 2377 must not serve them. `audit` gets each access of that agent's clients.
 pub fn private_router(streams: NodeStreams, node_id: NodeId, audit: impl Fn(&AccessRecord) + Clone + Send + Sync + 'static) -> Router {
@@ -110,6 +113,17 @@ pub(crate) async fn fetch_image(
     Msgpack(request): Msgpack<FetchImageRequest>,
 ) -> Result<Body, CallError> {
     streams.fetch_image(node_of(caller(&peer)?)?, request).await
+}
+
+pub(crate) async fn registry_credentials(
+    State(streams): State<NodeStreams>,
+    Extension(peer): Extension<Peer>,
+    Msgpack(request): Msgpack<CredentialsRequest>,
+) -> Result<Msgpack<Option<Arc<RegistryAuth>>>, CallError> {
+    let Some(login) = choose_login(streams.store.state(), node_of(caller(&peer)?)?, &request) else { return Ok(Msgpack(None)) };
+    let auth =
+        streams.helpers.credentials(&login).await.map_err(|error| CallError::new(StatusCode::FAILED_DEPENDENCY, error.to_string()))?;
+    Ok(Msgpack(Some(auth)))
 }
 
 /// Reads the newest state, because the node removes the other images.

@@ -103,6 +103,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         ),
         route(paths::IMAGES_FIND, Permission::Node, post(stream_routes::find_image).with_state(handlers.streams.clone())),
         route(paths::IMAGES_FETCH, Permission::Node, post(stream_routes::fetch_image).with_state(handlers.streams.clone())),
+        route(paths::IMAGES_CREDENTIALS, Permission::Node, post(stream_routes::registry_credentials).with_state(handlers.streams.clone())),
         route(paths::IMAGES_NEEDED, Permission::Node, post(stream_routes::needed_images).with_state(handlers.streams.clone())),
         route(paths::ACCESS_RECORD, Permission::ManagerOnly, post(stream_routes::receive_record).with_state(handlers.streams.clone())),
         route(paths::LEAVE, Permission::Node, post(dispatcher_routes::leave).with_state(dispatcher.clone())),

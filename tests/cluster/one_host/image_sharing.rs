@@ -173,8 +173,9 @@ fn workers_do_not_choose_images(cluster: &Cluster) -> Result<()> {
         .fails_with("No such image")?;
     create("copy", "h1", &pinned)?;
     wait_for_error(cluster, "copy", "fetch from h2 failed: the source offers another image")?;
-    swarm_stdout(cluster, "service update -d --image pay pay")?;
-    ensure!(image_of(cluster, "pay")? == "pay:latest", "the worker chose the digest");
+    let updated = sh(cluster, 1, "$SWARM service update -d --image pay pay")?;
+    ensure!(updated.status.success() && updated.stderr.contains("keeps its digest"), "the look-up has succeeded: {updated}");
+    ensure!(image_of(cluster, "pay")? == pinned, "the worker chose the digest");
     trusting_workers(cluster, |cluster| {
         create("private", "h1", "localhost:1/pay")?;
         wait_for_error(cluster, "private", "No such image: localhost:1/pay")?;

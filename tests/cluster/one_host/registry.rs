@@ -6,11 +6,12 @@ use std::process::{Child, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use swarm_testkit::{AgentOptions, Cluster, Output, Request, SLEEP, Testbed, run};
+use swarm_testkit::{AgentOptions, Cluster, Host, Output, Request, SLEEP, Testbed, run};
 use swarm_tests::scenario::{CheckOrder, Fixture, Scenario};
-use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, words};
-use swarm_tests::{TIMEOUT, text_at};
+use swarm_tests::services::{expect_failure, expect_fields, remove, service, swarm, swarm_stdout, words};
+use swarm_tests::{LONG_TIMEOUT, TIMEOUT, text_at};
 
+use super::image_sharing::{build, sh, wait_for_version};
 use crate::operations::metrics::expect_metric;
 
 /// The bcrypt hash of the password below, at a low cost.
@@ -39,6 +40,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             ("a stack", |setup| stack(&setup.cluster)),
             ("distribution", |setup| distribution(&setup.cluster)),
             ("a build on a private base image", |setup| build_on_a_private_base(&setup.cluster)),
+            ("a stored login and a helper on the manager", |setup| stored_logins(&setup.cluster)),
+            ("an expired login", |setup| expired_login(&setup.cluster)),
             ("no plaintext credentials", |setup| no_plaintext_credentials(&setup.cluster)),
         ],
     )]
@@ -52,7 +55,11 @@ struct Setup {
 
 impl Setup {
     fn up() -> Result<Self> {
-        let cluster = Cluster::with_options(Testbed::up(2)?, |_| AgentOptions::with_metrics())?.form(1, 1)?;
+        let options = |host: &Host| {
+            let path = format!("{}/helped:{}", host.dir().display(), Host::path());
+            AgentOptions { env: vec![("PATH".to_owned(), path)], ..AgentOptions::with_metrics() }
+        };
+        let cluster = Cluster::with_options(Testbed::up(2)?, options)?.form(1, 1)?;
         let registry = Registry::start(&cluster)?;
         registry.push_images(&cluster)?;
         Ok(Self { cluster, _registry: registry })
@@ -211,25 +218,23 @@ fn with_the_docker_client(cluster: &Cluster) -> Result<()> {
     let pinned = text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default();
     ensure!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
     // The agent pins for the client that does not, also after the tag has moved.
-    let stored_image =
-        || Ok::<_, anyhow::Error>(text_at(&service(cluster, "dockers")?, "/Spec/TaskTemplate/ContainerSpec/Image").unwrap_or_default());
     let moving = self::image(cluster, "moving");
     let mut digests = Vec::new();
-    for build in [SLEEP, swarm_testkit::WEB_1] {
+    for source in [SLEEP, swarm_testkit::WEB_1] {
         cluster
             .host(1)
             .sh(&format!(
-                "export DOCKER_HOST={}; docker tag {build} {moving} && docker --config {config} push {moving} && docker rmi {moving}",
+                "export DOCKER_HOST={}; docker tag {source} {moving} && docker --config {config} push {moving} && docker rmi {moving}",
                 cluster.host(1).docker_url()
             ))?
             .ok()?;
         update_like_docker_29(cluster, "dockers", &moving, AUTH_HEADER)?;
-        digests.push(stored_image()?.strip_prefix(&format!("{moving}@")).context("the update has no digest")?.to_owned());
+        digests.push(stored_image(cluster, "dockers")?.strip_prefix(&format!("{moving}@")).context("the update has no digest")?.to_owned());
     }
     ensure!(digests[0] != digests[1], "{digests:?}");
     let response = update_like_docker_29(cluster, "dockers", &moving, "")?;
     ensure!(response.contains("could not be accessed on a registry"), "{response}");
-    ensure!(stored_image()?.ends_with(&digests[1]), "a failed lookup dropped the pin");
+    ensure!(stored_image(cluster, "dockers")?.ends_with(&digests[1]), "a failed lookup dropped the pin");
     remove(cluster, &["dockers"])
 }
 
@@ -284,6 +289,85 @@ fn stack(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+fn log_in(cluster: &Cluster, flags: &str, password: &str) -> Result<Output> {
+    sh(cluster, 1, &format!("echo '{password}' | $SWARM registry login {flags} --username me --password-stdin {}", address(cluster)))
+}
+
+fn stored_image(cluster: &Cluster, name: &str) -> Result<String> {
+    text_at(&service(cluster, name)?, "/Spec/TaskTemplate/ContainerSpec/Image").context("no image")
+}
+
+/// No client has credentials. An earlier check has written the helper.
+fn stored_logins(cluster: &Cluster) -> Result<()> {
+    let registry = address(cluster);
+    let pull = |name: &str| {
+        remove_image_from_worker(cluster)?;
+        let line = format!("service create --name {name} {ON_WORKER} {}", image(cluster, "1"));
+        cluster.docker(1, &line.split(' ').collect::<Vec<_>>())?.ok()?;
+        ensure!(stored_image(cluster, name)?.contains("@sha256:"), "the look-up of {name} has failed");
+        cluster.wait_running(name, 1, TIMEOUT)?;
+        remove(cluster, &[name])
+    };
+    log_in(cluster, "", "wrong")?.fails_with("refuses the login")?;
+    log_in(cluster, "", PASSWORD)?.ok()?;
+    pull("stored")?;
+    swarm_stdout(cluster, &format!("registry login --helper bed {registry}"))?;
+    pull("renewed")?;
+    let listed = swarm_stdout(cluster, "registry ls --format {{.Registry}},{{.Username}},{{.Helper}},{{.Error}}")?;
+    ensure!(listed.trim() == format!("{registry},,bed,"), "{listed}");
+    swarm_stdout(cluster, &format!("registry logout {registry}")).map(drop)
+}
+
+/// The registry revokes the password after a deployment whose image only the worker has.
+fn expired_login(cluster: &Cluster) -> Result<()> {
+    let image = image(cluster, "own");
+    build(cluster, WORKER, "own", 1)?;
+    let config = config_dir(cluster, "login").display().to_string();
+    sh(cluster, WORKER, &format!("$DOCKER tag own {image}; $DOCKER --config {config} push {image}; $DOCKER rmi own {image}"))?.ok()?;
+    let deploy = |client: &str, hosts: &str| {
+        let settings = json!({"mode": "global", "placement": {"constraints": [format!("node.hostname{hosts}")]}});
+        let file = json!({"version": "3.8", "services": {"web": {"image": image, "deploy": settings}}});
+        sh(cluster, 1, &format!("echo '{file}' | {client} -c - ci"))?.ok()
+    };
+    deploy(&format!("$SWARM --config {config} stack deploy --detach --with-registry-auth"), "==h2")?;
+    wait_for_version(cluster, "ci_web", 1, 1)?;
+    cluster.until("the record of the manifest", TIMEOUT, || {
+        let log = fs::read_to_string(cluster.agent(1).state_dir().join("manager.log"))?;
+        log.lines().find(|line| line.contains("recorded the manifest") && line.contains("ci_web")).map(drop).context("no record")
+    })?;
+    let spec = service(cluster, "ci_web")?["Spec"]["TaskTemplate"].clone();
+    let containers = cluster.containers("ci_web")?;
+    let htpasswd = cluster.host(1).dir().join("registry/htpasswd");
+    fs::write(&htpasswd, HTPASSWD.replace("me:", "other:"))?;
+
+    deploy("$SWARM stack deploy --detach", "==h2")?;
+    ensure!(service(cluster, "ci_web")?["Spec"]["TaskTemplate"] == spec, "the deployment has changed the service");
+    for client in ["$DOCKER stack deploy", "$NEW_DOCKER stack deploy --detach"] {
+        deploy(client, "==h2")?;
+    }
+    sh(cluster, 1, &format!("$SWARM service update -d --image {image} ci_web && $DOCKER service update -d --image {image} ci_web"))?
+        .ok()?;
+    let updated = &service(cluster, "ci_web")?["Spec"]["TaskTemplate"];
+    for pointer in ["/ContainerSpec/Image", "/Placement/Platforms"] {
+        ensure!(updated.pointer(pointer) == spec.pointer(pointer), "{updated}");
+    }
+
+    // A new leader checks at once.
+    cluster.agent(1).manager().context("no manager")?.kill()?;
+    let has_problem = || Ok::<_, anyhow::Error>(swarm(cluster, "doctor")?.stdout.contains("swarm registry login --stack ci"));
+    cluster.until("the problem", LONG_TIMEOUT, || has_problem()?.then_some(()).context("no problem"))?;
+    ensure!(cluster.containers("ci_web")? == containers, "a task was replaced");
+    deploy("$SWARM stack deploy --detach", "!=none")?;
+    wait_for_version(cluster, "ci_web", 2, 1)?;
+
+    let containers = cluster.containers("ci_web")?;
+    fs::write(&htpasswd, HTPASSWD)?;
+    log_in(cluster, "--stack ci", PASSWORD)?.ok()?;
+    cluster.until("the end of the problem", TIMEOUT, || (!has_problem()?).then_some(()).context("the problem lasts"))?;
+    ensure!(cluster.containers("ci_web")? == containers, "the login has replaced a task");
+    remove(cluster, &["ci_web"])
+}
+
 /// The agent and the engine return the same responses.
 fn distribution(cluster: &Cluster) -> Result<()> {
     let path = format!("/distribution/{}/json", image(cluster, "1"));
@@ -317,12 +401,12 @@ fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
 /// The BuildKit of Docker 20.10 ignores a subnet in `--insecure-registry`, but uses plain HTTP on the loopback address.
 fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
     write_config(cluster, "build-login", &json!({"auths": {"127.0.0.1:5000": {"auth": LOGIN}}}))?;
-    let build = json!({"pull": true, "dockerfile_inline": "FROM 127.0.0.1:5000/private:1\nCOPY stack.yml /"});
-    let file = json!({"services": {"app": {"build": build, "deploy": {"replicas": 0}}}});
+    let section = json!({"pull": true, "dockerfile_inline": "FROM 127.0.0.1:5000/private:1\nCOPY stack.yml /"});
+    let file = json!({"services": {"app": {"build": section, "deploy": {"replicas": 0}}}});
     let dir = cluster.host(1).dir().join("source");
     fs::create_dir(&dir)?;
     fs::write(dir.join("stack.yml"), file.to_string())?;
-    let plan = |flags: &str| super::image_sharing::sh(cluster, 1, &format!("$SWARM {flags} stack plan --build -c source/stack.yml built"));
+    let plan = |flags: &str| sh(cluster, 1, &format!("$SWARM {flags} stack plan --build -c source/stack.yml built"));
     let refused = plan("")?;
     ensure!(refused.code() == Some(1) && refused.stderr.contains("failed to build"), "{refused}");
     let built = plan("--config build-login")?;

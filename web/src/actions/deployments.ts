@@ -68,7 +68,7 @@ async function pinImages(stack: string, specs: ServiceSpec[]): Promise<string[]>
       container.Image = old.ContainerSpec.Image;
       placement.Platforms = old.Placement?.Platforms;
     } else {
-      if (!images.has(container.Image)) images.set(container.Image, await resolveImage(container.Image));
+      if (!images.has(container.Image)) images.set(container.Image, await resolveImage(container.Image, stack));
       images.get(container.Image)!.pin(spec);
     }
     if (chosen?.length) placement.Platforms = chosen;

@@ -1,7 +1,7 @@
 import { split } from "shlex";
 import { can, fetchSummary } from "../api/connection.svelte";
-import { hasStatus, messageOf, request } from "../api/http";
-import type { Platform, ServiceSpec, Versioned } from "../api/objects";
+import { hasStatus, messageOf, request, withParams } from "../api/http";
+import { STACK_LABEL, type Platform, type ServiceSpec, type Versioned } from "../api/objects";
 import type { ServiceRow } from "../api/schema";
 import { count } from "../lib/format";
 import { pathTo } from "../lib/router.svelte";
@@ -49,13 +49,13 @@ export async function restart(row: ServiceRow): Promise<Action> {
 }
 
 /** Pins a tag to its digest and its platforms, as the command line does, so that all nodes run the same image. */
-export async function resolveImage(image: string) {
+export async function resolveImage(image: string, stack?: string) {
   const warnings: string[] = [];
   let pinned = /[:@][^/]*$/.test(image) ? image : `${image}:latest`;
   let platforms: Platform[] = [];
   try {
     type Distribution = { Descriptor: { digest: string }; Platforms: { architecture: string; os: string }[] | null };
-    const found = await request<Distribution>("GET", `/distribution/${encodeURIComponent(pinned)}/json`);
+    const found = await request<Distribution>("GET", withParams(`/distribution/${encodeURIComponent(pinned)}/json`, { stack }));
     if (!image.includes("@")) pinned += `@${found.Descriptor.digest}`;
     // Nodes report the variants of `arm` under other names.
     const runnable = (found.Platforms ?? []).filter(({ os }) => os !== "unknown");
@@ -84,8 +84,8 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
       fetchPlan: () => planUpdate(service, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
       command: command("service update --image", image, row.Name),
       async apply() {
-        const { pin, warnings } = await resolveImage(image);
-        if (image === from && warnings.length) throw new Error(`The digest of ${image} is unknown, so the service keeps its build.`);
+        const { pin, warnings } = await resolveImage(image, service.Spec.Labels?.[STACK_LABEL]);
+        if ([image, `${image}:latest`].includes(from) && warnings.length) throw new Error(`The digest of ${image} is unknown, so the service keeps its build.`);
         return { Warnings: warnings.concat((await updateSpec("service", service, pin))?.Warnings ?? []) };
       },
     }),

@@ -9,6 +9,7 @@ import KeyRound from "@lucide/svelte/icons/key-round";
 import Layers from "@lucide/svelte/icons/layers";
 import LayoutGrid from "@lucide/svelte/icons/layout-grid";
 import Network from "@lucide/svelte/icons/network";
+import Package from "@lucide/svelte/icons/package";
 import ScrollText from "@lucide/svelte/icons/scroll-text";
 import Server from "@lucide/svelte/icons/server";
 import Users from "@lucide/svelte/icons/users";
@@ -39,6 +40,7 @@ export const SECTIONS: Section[] = [
   { path: "volumes", title: "Volumes", icon: Database, page: () => import("../pages/Volumes.svelte") },
   { path: "secrets", title: "Secrets", icon: KeyRound, page: () => import("../pages/Payloads.svelte") },
   { path: "configs", title: "Configs", icon: FileText, page: () => import("../pages/Payloads.svelte") },
+  { path: "registries", title: "Registries", icon: Package, page: () => import("../pages/Registries.svelte") },
   { path: "users", title: "Users", icon: Users, group: "Access", right: "users", page: () => import("../pages/Users.svelte") },
   { path: "audit", title: "Audit log", icon: ScrollText, right: "audit", page: () => import("../pages/Audit.svelte") },
 ];

@@ -6,6 +6,7 @@ import { byRole, press, see, seeTitle } from "../page.js";
 export default async function ({ logIn, checkAccessibility }) {
   await swarm("secret create shop-key -", { input: "key" });
   await swarm("config create shop-settings -", { input: "colour=blue" });
+  await swarm("registry login --username robot --password-stdin localhost:1", { input: "password" });
   await swarm("network create --driver overlay shop-net");
   await swarm("user create olga --role operator --stack shop --token");
   const objects = "--secret shop-key --config shop-settings --network shop-net --mount source=shop-data,target=/data";
@@ -39,6 +40,7 @@ export default async function ({ logIn, checkAccessibility }) {
     secrets: "shop-key",
     configs: "shop-settings",
     "configs/shop-settings": "colour=blue",
+    registries: "robot",
     users: "olga",
     audit: "shop_web",
     volumes: "shop-data",

@@ -3,7 +3,8 @@
 //! A tag can move, so it is pulled. A digest is pulled only if the image is missing. A failed or stalled pull never stops a task whose
 //! image is on the host. Concurrent tasks share one pull.
 //!
-//! Other nodes come before the registry for a digest, which names the same image everywhere, and after it for a tag.
+//! Other nodes come before the registry for a digest, which names the same image everywhere, and after it for a tag. The nodes of the
+//! task's service replace a registry that fails.
 
 use super::super::{ContainerConfig, ExecutorError, PullFailure};
 use super::{
@@ -25,7 +26,7 @@ use std::{
     time::Duration,
 };
 use swarm_metrics::{Counter, Histogram, duration_histogram};
-use swarm_protocol::images::{FindImageRequest, ImageName, SearchKind};
+use swarm_protocol::images::{CredentialsRequest, FindImageRequest, ImageName, SearchKind};
 use swarm_types::{RegistryAuth, validate::ImageReference};
 use tokio::time::Instant;
 
@@ -124,7 +125,8 @@ impl ImagePuller {
         if matches!(fetched, Some(Ok(true))) {
             return Ok(None);
         }
-        let error = match self.pull(client, &engine, (image.clone(), config.registry_auth.clone()), has_copy).await {
+        let pull = async { self.pull(client, &engine, (image.clone(), self.credentials(config).await?), has_copy).await };
+        let error = match pull.await {
             Ok(()) => return Ok(None),
             Err(PullError::EngineLost(error)) => {
                 let what = "the container engine disconnected during the image pull";
@@ -133,7 +135,11 @@ impl ImagePuller {
             Err(error) => error,
         };
         let failure = PullFailure::new(error.to_string());
-        let failure = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
+        let fetched = match if let Some(fetched) = fetched { fetched } else { fetch().await } {
+            Ok(true) => Ok(true),
+            earlier => self.fetch_from_service(config, SearchKind::ForTask).await.and_then(|found| if found { Ok(true) } else { earlier }),
+        };
+        let failure = match fetched {
             Ok(true) => return Ok(None),
             Ok(false) if !has_copy && self.shared.is_some() => failure.with_note("no other node offers the image"),
             Ok(false) => failure,
@@ -152,6 +158,22 @@ impl ImagePuller {
             tracing::warn!(%task, %image, %error, "image cannot be pulled");
         }
         Ok(Some(failure.with_local_copy(has_copy)))
+    }
+
+    /// Asks a manager if a helper provides the credentials, because its tokens expire.
+    pub(super) async fn credentials(&self, config: &ContainerConfig) -> Result<Option<Arc<RegistryAuth>>, PullError> {
+        let has_helper = config.registry_auth.as_ref().is_some_and(|auth| auth.helper().is_some());
+        let Some(shared) = self.shared.as_ref().filter(|_| has_helper) else { return Ok(config.registry_auth.clone()) };
+        let auth = shared.request_credentials(&CredentialsRequest::Pull(config.task_id)).await;
+        auth.map(|auth| auth.map(Arc::new)).map_err(|error| PullError::Rejected(chain(&error)))
+    }
+
+    /// Returns false for a tag, and if no node of the task's service offers the image.
+    pub(super) async fn fetch_from_service(&self, config: &ContainerConfig, kind: SearchKind) -> Result<bool, ImageError> {
+        match (&self.shared, ImageName::parse(&config.spec.image).filter(|name| name.digest().is_some()), config.service_id) {
+            (Some(shared), Some(name), Some(service)) => shared.ensure_from_service(&name, kind, service).await,
+            _ => Ok(false),
+        }
     }
 
     /// Returns the reference under which the engine has an image of another node, or an image that is pinned to its config.

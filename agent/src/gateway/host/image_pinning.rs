@@ -17,17 +17,17 @@ use crate::{
     images::Images,
     membership::{ManagerView, Membership},
 };
-use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use swarm_engine_api::pinning::{IMAGE_POINTER, omits_pinning, pin_image};
+use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
 use swarm_protocol::{
     Caller,
-    images::{ImageName, SearchKind},
+    images::{CredentialsRequest, ImageName, SearchKind},
     node_stream::REGISTRY_ONLY_FLAG,
 };
-use swarm_types::{Platform, distribution::Distribution};
+use swarm_types::{Platform, STACK_LABEL, distribution::Distribution};
 
 pub(crate) struct ImagePinning {
     pub(crate) engine: Arc<Engine>,
@@ -39,10 +39,16 @@ pub(crate) struct ImagePinning {
 impl ImagePinning {
     pub(crate) async fn distribution(
         &self,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         target: &Target,
         reference: &str,
+        is_from_manager: bool,
     ) -> Result<Response<Body>, ApiError> {
+        // A manager has already chosen the credentials by the rights of its client.
+        if let Some(name) = ImageName::parse(reference).filter(|_| !is_from_manager) {
+            let stack = query_pairs(&target.query).into_iter().find(|(key, _)| key == "stack").map(|(_, stack)| stack);
+            self.add_stored_login(request.headers_mut(), &name, stack).await;
+        }
         let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
         let may_pin = !response.status().is_success() && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
         let Some(name) = ImageName::parse(reference).filter(|_| may_pin) else { return Ok(response) };
@@ -57,16 +63,19 @@ impl ImagePinning {
         caller: &Caller,
     ) -> Result<Response<Body>, ApiError> {
         let is_rollback = query_pairs(&target.query).iter().any(|(key, value)| key == "rollback" && value == "previous");
-        let is_unpinned = request.headers().get(header::USER_AGENT).is_some_and(|agent| omits_pinning(agent.as_bytes()));
-        if is_rollback || !is_unpinned || self.membership.view().manager != ManagerView::Ready {
+        let client = request.headers().get(header::USER_AGENT).and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
+        let Some(client) = client.filter(|_| !is_rollback && self.membership.view().manager == ManagerView::Ready) else {
             return self.manager.forward(request, target, caller).await;
-        }
+        };
         let (mut head, incoming) = request.into_parts();
         let mut bytes = body::read(incoming).await?;
         let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let mut warning = None;
-        if let Some((name, stored)) = self.changed_tag(&spec, target, caller).await {
-            warning = pin_image(&mut spec, &name.to_string(), &stored, self.resolve_tag(&name, &head.headers).await);
+        let changed = self.changed_tag(&spec, target, caller).await;
+        if let Some((name, stored)) = changed.filter(|(name, stored)| client.needs_lookup(&name.to_string(), stored)) {
+            let mut headers = head.headers.clone();
+            self.add_stored_login(&mut headers, &name, spec["Labels"][STACK_LABEL].as_str().map(str::to_owned)).await;
+            warning = pin_image(client, &mut spec, &name.to_string(), &stored, self.resolve_tag(&name, &headers).await);
             bytes = spec.to_string().into();
         }
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
@@ -84,6 +93,19 @@ impl ImagePinning {
         let stored = self.manager.fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller).await?;
         let stored = parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
         (stored != image).then_some((name, stored))
+    }
+
+    /// Replaces the credentials of the client, as a stored login does for a pull.
+    async fn add_stored_login(&self, headers: &mut HeaderMap, name: &ImageName, stack: Option<String>) {
+        let Some(images) = self.images.as_ref().filter(|_| self.membership.view().manager == ManagerView::Ready) else { return };
+        match images.request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack }).await {
+            Ok(auth) => {
+                if let Some(value) = auth.and_then(|auth| HeaderValue::from_str(auth.header()).ok()) {
+                    headers.insert(swarm_protocol::headers::REGISTRY_AUTH, value);
+                }
+            }
+            Err(error) => tracing::info!(image = %name, error = %chain(&error), "looking up an image without a stored login"),
+        }
     }
 
     /// Returns what a client would get from `/distribution`.

@@ -404,7 +404,8 @@ impl Host {
     }
 
     /// Returns the `PATH` of commands on a host.
-    pub(crate) fn path() -> String {
+    #[must_use]
+    pub fn path() -> String {
         let ours: String =
             [bin_dir(), DockerRelease::Newest.client_dir()].iter().flatten().map(|dir| format!("{}:", dir.display())).collect();
         ours + "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

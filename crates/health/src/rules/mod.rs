@@ -3,6 +3,7 @@
 mod data;
 mod deployment;
 pub(crate) mod nodes;
+mod registries;
 mod routes;
 mod service;
 mod users;
@@ -17,6 +18,7 @@ use swarm_types::Finding;
 const RULES: &[(&str, Rule)] = &[
     ("node", Rule::Cluster(nodes::check_nodes)),
     ("users", Rule::Cluster(users::check_credentials)),
+    ("registry", Rule::Cluster(registries::check_logins)),
     ("device", Rule::Node(workloads::check_devices)),
     ("volume", Rule::Node(workloads::check_moves)),
     ("data", Rule::Cluster(data::check_copies)),

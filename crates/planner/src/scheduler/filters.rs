@@ -124,7 +124,9 @@ impl<'a> PlacementRequest<'a> {
     }
 }
 
-fn runs_on(required: &[Platform], node: &Platform) -> bool {
+/// An empty list, and an empty field of a required platform, match every node.
+#[must_use]
+pub fn runs_on(required: &[Platform], node: &Platform) -> bool {
     let same = |required: &str, has: &str| required.is_empty() || architecture(required).eq_ignore_ascii_case(architecture(has));
     required.is_empty() || required.iter().any(|w| same(&w.os, &node.os) && same(&w.architecture, &node.architecture))
 }

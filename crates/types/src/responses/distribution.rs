@@ -1,6 +1,6 @@
 //! Reads the response of `GET /distribution/{name}/json`, with which a service is pinned to a digest.
 
-use crate::Platform;
+use crate::{Platform, STACK_IMAGE_LABEL, ServiceSpec, TaskSpec, validate::ImageReference};
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
@@ -53,6 +53,41 @@ pub fn unpinned_warning(image: &str) -> String {
     )
 }
 
+#[must_use]
+pub fn kept_digest_warning(image: &str) -> String {
+    format!("image {image} could not be accessed on a registry, so the service keeps its digest")
+}
+
+/// Gives `new` the digest and the platforms that its failed look-up lacks, if `stored` has the same image. Returns a warning if the digest
+/// was missing.
+pub fn keep_pin(stored: &TaskSpec, new: &mut TaskSpec) -> Option<String> {
+    let stored_image = &stored.container_spec.as_ref()?.image;
+    let pinned = ImageReference::parse(stored_image).ok().filter(|image| image.digest.is_some())?;
+    let container = new.container_spec.as_mut()?;
+    let named = ImageReference::parse(&container.image).ok()?.with_default_tag();
+    if pinned != named && named != (ImageReference { digest: None, ..pinned }) {
+        return None;
+    }
+    container.image.clone_from(stored_image);
+    let platforms = stored.placement.as_ref().map(|placement| &placement.platforms).filter(|platforms| !platforms.is_empty());
+    if let Some(platforms) = platforms.filter(|_| !has_platforms(new)) {
+        new.placement.get_or_insert_default().platforms.clone_from(platforms);
+    }
+    named.digest.is_none().then(|| kept_digest_warning(&named.familiar()))
+}
+
+/// Like [`keep_pin`], if both specs come from stack files that name the same image. Under every `--resolve-image`, such a spec lacks its
+/// digest only after a failed look-up.
+pub fn keep_stack_pin(stored: &ServiceSpec, new: &mut ServiceSpec) -> Option<String> {
+    new.labels.get(STACK_IMAGE_LABEL).filter(|image| stored.labels.get(STACK_IMAGE_LABEL) == Some(*image))?;
+    keep_pin(&stored.task_template, &mut new.task_template)
+}
+
+#[must_use]
+pub fn has_platforms(task: &TaskSpec) -> bool {
+    task.placement.as_ref().is_some_and(|placement| !placement.platforms.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +99,30 @@ mod tests {
         let distribution = Distribution { descriptor: Descriptor { digest: String::new() }, platforms: Some(given.into()) };
         let shown: Vec<String> = distribution.platforms().into_iter().map(|p| format!("{}/{}", p.os, p.architecture)).collect();
         assert_eq!(shown, ["linux/amd64", "linux/"]);
+    }
+
+    #[test]
+    fn only_the_same_image_keeps_its_pin() {
+        let task = |image: &str, architecture: &str| {
+            let image = image.split_once('@').map_or(image.to_owned(), |(tag, digit)| format!("{tag}@sha256:{}", digit.repeat(64)));
+            let platforms = vec![Platform { architecture: architecture.into(), os: "linux".into() }];
+            TaskSpec {
+                container_spec: Some(crate::ContainerSpec { image, ..Default::default() }),
+                placement: (!architecture.is_empty()).then(|| crate::Placement { platforms, ..Default::default() }),
+                ..TaskSpec::default()
+            }
+        };
+        for (mut new, expected, warns) in [
+            (task("web", ""), task("web:latest@1", "amd64"), true),
+            (task("docker.io/library/web:latest", "arm64"), task("web:latest@1", "arm64"), true),
+            (task("web:latest@1", ""), task("web:latest@1", "amd64"), false),
+            (task("web:latest@2", ""), task("web:latest@2", ""), false),
+            (task("web:2", ""), task("web:2", ""), false),
+            (task("a.example/web", ""), task("a.example/web", ""), false),
+        ] {
+            assert_eq!(keep_pin(&task("web:latest@1", "amd64"), &mut new).is_some(), warns, "{expected:?}");
+            assert_eq!(new, expected);
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(in crate::api) const LEADER_FAULTS_PATH: &str = "/swarm/leader-faults";
 pub(in crate::api) struct LeaderFaults {
     pub(super) controllers: Vec<Finding>,
     pub(super) autoscale_obstacles: BTreeMap<ServiceId, String>,
+    pub(super) login_failures: Vec<swarm_health::LoginFailure>,
 }
 
 /// The passes over the whole view that the problems share with the other summaries.

@@ -30,6 +30,7 @@ use swarm_types::{
     access::{Right, stack_of},
     canary::CanaryPolicy,
     deploy::PayloadVersions,
+    distribution::{has_platforms, keep_stack_pin},
     sidecar::{is_sidecar, primary_name},
     validate::{PortHolder, check_ports_free},
 };
@@ -193,6 +194,7 @@ impl StatefulSteps for UpdateService {
         // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
         let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
         let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
+        let pin_warning = self.keep_pin(&service, &mut spec);
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let spec = resolve_networks(view, spec)?;
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
@@ -203,7 +205,7 @@ impl StatefulSteps for UpdateService {
             only_scales: false,
             drops_previous: may_roll_back
                 && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
-            warning: describe_consequences(view, &spec, Some(&service.current.spec)),
+            warning: describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning),
             service,
             spec,
         })
@@ -246,6 +248,13 @@ impl UpdateService {
     fn as_scaling(&self, view: &View, service: &Service) -> Option<ServiceSpec> {
         let keeps_auth = self.auth.is_none() && !self.uses_previous_auth;
         scaled_spec(view, &service.current.spec, self.spec.as_ref().filter(|_| keeps_auth && !view.principal.is_cluster_admin())?)
+    }
+
+    /// Serves `docker stack deploy`, which sends no platforms after a failed look-up. A client that removes the digest on purpose sends
+    /// back the stored platforms. The dry run of a deployment has already done this for its steps.
+    fn keep_pin(&self, service: &Service, spec: &mut ServiceSpec) -> Option<String> {
+        let is_from_file = self.spec.is_some() && self.step.is_none() && !has_platforms(&spec.task_template);
+        is_from_file.then(|| keep_stack_pin(&service.current.spec, spec))?
     }
 
     /// Stored credentials may be an admin's. A deployer must neither send them to another registry nor pull another repository with them.

@@ -27,6 +27,7 @@ use swarm_types::{
     Actor, ConfigId, Labels, PayloadSpec, RegistryAuth, STACK_LABEL, SecretId, ServiceId, ServiceSpec,
     access::{StackCheck, format_violations},
     deploy::{DeployRequest, FieldChange, ObjectAction, ObjectChange, ObjectKind, PayloadVersions, StackPlan, StackSpec, diff_fields},
+    distribution::keep_stack_pin,
     validate::NAME_CHARS_MAX,
 };
 
@@ -130,8 +131,14 @@ impl DryRun<'_> {
     }
 
     fn stage_services(&mut self, view: &View, request: &DeployRequest, order: &[usize]) {
+        let mut specs: Vec<_> = order.iter().map(|index| request.stack.services[*index].spec.clone()).collect();
+        for spec in &mut specs {
+            let stored = view.state.service_named(&spec.name).filter(|stored| view.shows_service(stored));
+            let warning = stored.and_then(|stored| keep_stack_pin(&stored.current.spec, spec));
+            self.plan.warnings.extend(warning.map(|warning| format!("service {}: {warning}", spec.name)));
+        }
         let mut steps = Vec::new();
-        for spec in order.iter().map(|index| &request.stack.services[*index].spec) {
+        for spec in &specs {
             let auth = RegistryAuth::parse(request.registry_auth.get(&spec.name).map_or("", String::as_str));
             self.plan.warnings.extend(auth.as_ref().err().map(|error| format!("service {}: {error}", spec.name)));
             steps.push(ServiceStep { spec, auth: auth.ok().flatten().map(Arc::new), restored: None });

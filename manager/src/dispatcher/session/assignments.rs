@@ -232,8 +232,11 @@ fn with_spec<Id: Copy>(object: &Arc<PayloadObject<Id>>, spec: PayloadSpec) -> Ar
     if object.spec == spec { Arc::clone(object) } else { Arc::new(PayloadObject { spec, ..**object }) }
 }
 
-/// The credentials that the service last stored with this task template.
+/// Returns the stored login, or else the credentials that the service last stored with this task template.
 fn registry_auth(state: &State, id: SpecId) -> Option<Arc<RegistryAuth>> {
+    if let Some(login) = swarm_access::login_for_template(state, state.spec(id)?) {
+        return Some(Arc::clone(&login.auth));
+    }
     let service = state.service(state.spec(id)?.service_id?)?;
     let stored = std::iter::once(&service.current).chain(&service.previous).find(|stored| stored.template == id)?;
     stored.registry_auth.clone()

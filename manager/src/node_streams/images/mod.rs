@@ -13,7 +13,7 @@ use futures_util::{
 };
 use http::StatusCode;
 use rand::seq::SliceRandom as _;
-use rules::{SharingSettings, SourceFilter, admit_sources, image_of, informed_nodes, may_fetch, role_of};
+use rules::{ServiceSources, SharingSettings, SourceFilter, admit_sources, image_of, informed_nodes, may_fetch, role_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -50,11 +50,14 @@ impl NodeStreams {
     pub(super) async fn find_image(
         &self,
         caller: NodeId,
-        FindImageRequest { name, kind, grant, .. }: FindImageRequest,
+        FindImageRequest { name, kind, grant, service }: FindImageRequest,
     ) -> Result<FindImageResponse, CallError> {
         let state = self.store.state();
         let settings = SharingSettings::of(&state);
         let is_sharing_on = settings.sharing != ImageSharing::Off;
+        if let Some(service) = service.filter(|_| is_sharing_on) {
+            return self.find_service_sources(caller, &name, ServiceSources::find(&state, caller, service, &name)).await;
+        }
         let accepts_registry_digest = settings.shares_pulled && kind != SearchKind::Pinned && name.digest().is_some();
         // A service is pinned to a config only if its image has no registry.
         let is_for_registry = name.digest().is_some() && name.has_registry() && kind != SearchKind::Pinned;
@@ -66,6 +69,8 @@ impl NodeStreams {
         let is_client = matches!(kind, SearchKind::ForClient | SearchKind::ForService) && role_of(&state, caller) == Role::Manager;
         let filter = SourceFilter { name: &query.name, caller, accepts_any_platform: is_client, is_for_registry };
         let select = |mut response: FindImageResponse| {
+            // Only the record of a service verifies an image that a worker has pulled.
+            response.sources.retain(|it| !accepts_registry_digest || !it.copy.has_name || role_of(&state, it.node) == Role::Manager);
             response.sources.shuffle(&mut rand::rng());
             FindImageResponse { sources: filter.select(&state, response.sources), ..response }
         };
@@ -73,6 +78,9 @@ impl NodeStreams {
         let mut response = select(if is_client { self.search(&query).await } else { self.shared_search(caller, &query)?.await });
         if is_client {
             response.deployed = deployed_builds(&state, &query.name);
+            let digests = || response.deployed.iter().filter_map(ImageName::digest);
+            let records = state.services().flat_map(|service| digests().filter_map(|digest| service.image_configs.get(digest)));
+            response.recorded_configs = records.flatten().cloned().collect();
         }
         if response.sources.is_empty() && accepts_registry_digest && matches!(kind, SearchKind::ForTask | SearchKind::ForRestrictedTask) {
             match puller(&state, caller, &query.name).filter(|node| *node != caller) {
@@ -82,6 +90,19 @@ impl NodeStreams {
             }
         }
         Ok(response)
+    }
+
+    async fn find_service_sources(
+        &self,
+        caller: NodeId,
+        name: &ImageName,
+        allowed: ServiceSources,
+    ) -> Result<FindImageResponse, CallError> {
+        let mut sources =
+            if allowed.is_empty() { Vec::new() } else { self.shared_search(caller, &ImageQuery::new(name, true))?.await.sources };
+        sources.shuffle(&mut rand::rng());
+        let sources = allowed.select(sources);
+        Ok(FindImageResponse { is_sharing_on: true, sources, recorded_configs: allowed.recorded_configs, ..FindImageResponse::default() })
     }
 
     /// Returns the sources for any caller. The sources of a tag are all trusted.
@@ -131,7 +152,7 @@ impl NodeStreams {
     pub(super) async fn fetch_image(
         &self,
         caller: NodeId,
-        FetchImageRequest { source, name, grant, part, .. }: FetchImageRequest,
+        FetchImageRequest { source, name, grant, part, service }: FetchImageRequest,
     ) -> Result<Body, CallError> {
         let state = self.store.state();
         let settings = SharingSettings::of(&state);
@@ -143,7 +164,8 @@ impl NodeStreams {
         if name.digest().is_none() && !is_trusted {
             return Err(CallError::new(StatusCode::FORBIDDEN, format!("the tag {name} of a worker does not count; see --image-sharing")));
         }
-        let query = ImageQuery::new(&name, is_trusted);
+        let runs_service = service.is_some_and(|service| ServiceSources::find(&state, caller, service, &name).contains(source));
+        let query = ImageQuery::new(&name, is_trusted || runs_service);
         // The source keeps its connection until the caller has read all bytes.
         let (reading_tx, reading_rx) = oneshot::channel::<()>();
         let to_node = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>().take_until(reading_rx));

@@ -1,11 +1,12 @@
 //! Decides which nodes choose the image behind a name, which nodes learn that name, and which nodes may fetch the image. Does no I/O.
 
 use aws_lc_rs::hmac;
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 use subtle::ConstantTimeEq as _;
-use swarm_protocol::images::{ImageGrant, ImageName, ImageQuery, ImageSource};
-use swarm_state::State;
-use swarm_types::{ImageSharing, NodeId, Role, SharedSpec};
+use swarm_access::{Principal, View, login_for_lookup, login_for_template};
+use swarm_protocol::images::{CredentialsRequest, ImageGrant, ImageName, ImageQuery, ImageSource};
+use swarm_state::{RegistryLogin, State, Task};
+use swarm_types::{ImageSharing, NodeId, Role, ServiceId, SharedSpec, TaskState, validate::ImageReference};
 
 /// Bounds the response.
 const SOURCES_MAX: usize = 16;
@@ -97,6 +98,61 @@ pub(super) fn may_fetch(state: &State, node: NodeId, name: &ImageName, grant: Op
     role_of(state, node) == Role::Manager || specs.any(|spec| image_of(spec).as_ref() == Some(name)) || is_granted()
 }
 
+/// The nodes that may replace the registry for a task of one service.
+#[derive(Debug, Default)]
+pub(super) struct ServiceSources {
+    nodes: BTreeSet<NodeId>,
+    /// Empty if no manager has read the manifest. Only managers are sources then, and the caller trusts them.
+    pub(super) recorded_configs: BTreeSet<String>,
+}
+
+impl ServiceSources {
+    /// Only a task that has run proves that the service may have the image, so a restricted stack gains no foreign one by its digest.
+    pub(super) fn find(state: &State, caller: NodeId, service: ServiceId, name: &ImageName) -> Self {
+        let specs = state.specs().filter(|spec| spec.service_id == Some(service) && image_of(spec).as_ref() == Some(name));
+        let specs: BTreeSet<_> = specs.map(|spec| spec.id).collect();
+        let is_needed = state.tasks_of_node(caller).any(|task| specs.contains(&task.spec) && !task.status.state.is_terminal());
+        let Some((stored, digest)) = state.service(service).zip(name.digest()).filter(|_| is_needed) else { return Self::default() };
+        let recorded_configs = stored.image_configs.get(digest).cloned().unwrap_or_default();
+        let has_run = |task: &Task| task.running_since.is_some() || matches!(task.status.state, TaskState::Running | TaskState::Complete);
+        let architecture = |node| state.node(node).map(|node| &node.api.description.platform.architecture);
+        let nodes =
+            state.tasks_of_service(service).filter(|task| specs.contains(&task.spec) && has_run(task)).filter_map(|task| task.node_id);
+        let nodes = nodes.filter(|node| *node != caller && architecture(*node) == architecture(caller));
+        Self {
+            nodes: nodes.filter(|node| !recorded_configs.is_empty() || role_of(state, *node) == Role::Manager).collect(),
+            recorded_configs,
+        }
+    }
+
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.nodes.contains(&node)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub(super) fn select(&self, sources: Vec<ImageSource>) -> Vec<ImageSource> {
+        let sources = sources.into_iter().filter(|source| self.contains(source.node)).take(SOURCES_MAX);
+        sources.map(|source| ImageSource { is_trusted: self.recorded_configs.is_empty(), ..source }).collect()
+    }
+}
+
+/// A worker gets a login only for a task of its own that has not ended.
+pub(crate) fn choose_login(state: State, caller: NodeId, request: &CredentialsRequest) -> Option<Arc<RegistryLogin>> {
+    match request {
+        CredentialsRequest::Pull(id) => {
+            let task = state.task(*id).filter(|task| task.node_id == Some(caller) && !task.status.state.is_terminal())?;
+            login_for_template(&state, state.spec(task.spec)?).cloned()
+        }
+        CredentialsRequest::Lookup { image, stack } => {
+            let image = ImageReference::parse(image.repository()).ok().filter(|_| role_of(&state, caller) == Role::Manager)?;
+            login_for_lookup(&View { state, principal: Principal::local() }, stack.as_deref(), &image).cloned()
+        }
+    }
+}
+
 /// The key is the managers' join token, which all managers and no workers have. A grant needs no expiry, because a digest names the same
 /// image forever. Returns `None` for a tag.
 pub(crate) fn grant_image(state: &State, node: NodeId, name: &ImageName) -> Option<ImageGrant> {
@@ -117,10 +173,9 @@ pub(super) fn image_of(spec: &SharedSpec) -> Option<ImageName> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
     use swarm_protocol::images::ImageCopy;
     use swarm_state::{Batch, Change, Cluster, Object};
-    use swarm_types::{Actor, ClusterId, ContainerSpec, Platform, ServiceId, SpecId, TaskId, TaskState, Timestamp};
+    use swarm_types::{Actor, ClusterId, ContainerSpec, Platform, RegistryAuth, SpecId, TaskId, Timestamp};
 
     /// `@1` stands for a digest of ones.
     fn name(text: &str) -> ImageName {
@@ -234,6 +289,46 @@ mod tests {
             let selected = Vec::from_iter(filter.select(&state(), sources.into()).iter().map(|source| source.node));
             assert_eq!(selected, Vec::from_iter(expected.iter().copied().map(node)), "{image} {caller} {trusted:?}");
         }
+    }
+
+    fn commit(state: &mut State, objects: impl IntoIterator<Item = Object>) {
+        let changes = objects.into_iter().map(Change::update).collect();
+        state.apply(state.applied() + 1, vec![Batch { by: Actor::Planner, guards: vec![], changes }]);
+    }
+
+    #[test]
+    fn the_nodes_of_a_service_replace_its_registry_and_a_worker_needs_a_recorded_manifest() {
+        let mut state = state();
+        let id = ServiceId::from_random([2; 16]);
+        let tasks = [(1, TaskState::Running), (4, TaskState::Running), (5, TaskState::Rejected)].map(|(number, observed)| {
+            let mut task = swarm_fixtures::task(TaskId::from_random([10 + number; 16]), SpecId::from_random([2; 16]), Timestamp::default());
+            (task.service_id, task.node_id, task.status.state) = (Some(id), Some(node(number)), observed);
+            Object::Task(Arc::new(task))
+        });
+        commit(&mut state, tasks);
+        let select = |state: &State, caller, image| {
+            let sources = ServiceSources::find(state, node(caller), id, &name(image)).select((1..=5).map(source).collect());
+            Vec::from_iter(sources.iter().map(|source| (source.node, source.is_trusted)))
+        };
+        assert_eq!(select(&state, 2, "shop@1"), [(node(1), true)]);
+        let mut service = swarm_state::Service::clone(state.service(id).unwrap());
+        service.image_configs.insert(name("shop@1").digest().unwrap().to_owned(), ["config".to_owned()].into());
+        commit(&mut state, [Object::Service(Arc::new(service))]);
+        assert_eq!(select(&state, 2, "shop@1"), [(node(1), false), (node(4), false)]);
+        for (caller, image) in [(3, "shop@1"), (5, "shop@1"), (2, "shop@2")] {
+            assert_eq!(select(&state, caller, image), [], "{caller} {image}");
+        }
+    }
+
+    #[test]
+    fn a_worker_gets_a_login_only_for_its_own_live_task() {
+        let mut state = state();
+        let login = RegistryLogin::new("docker.io", None, RegistryAuth::of_helper("cloud"), Timestamp::default());
+        commit(&mut state, [Object::RegistryLogin(Arc::new(login))]);
+        let allowed = |request| Vec::from_iter((1..=5).filter(|number| choose_login(state.clone(), node(*number), &request).is_some()));
+        assert_eq!(allowed(CredentialsRequest::Pull(TaskId::from_random([2; 16]))), [2]);
+        assert_eq!(allowed(CredentialsRequest::Pull(TaskId::from_random([3; 16]))), [0_u8; 0]);
+        assert_eq!(allowed(CredentialsRequest::Lookup { image: name("shop"), stack: None }), [1]);
     }
 
     #[test]

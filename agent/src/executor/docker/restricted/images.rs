@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - The task pulls only by digest, so it moves no tag.
+//! - If the registry fails, only a node that has run the task's service confirms a digest.
 //! - A copy comes before the registry, where a stranger may own the name.
 //! - The agent asks the registry itself, because the engine may answer a pull by digest from its cache.
 
@@ -130,6 +131,14 @@ impl<'a> RestrictedImage<'a> {
             Err(PullError::EngineLost(error)) => return Err(ExecutorError::Transient { what: error.to_string(), source: None }),
             Err(error) => error.to_string(),
         };
+        if !has_image {
+            match self.fetch_from_service().await {
+                Ok(true) => return Ok(None),
+                Ok(false) => {}
+                Err(error) if error.is_temporary() => return Err(lookup_error(&self.name, error)),
+                Err(error) => fetch_error = Some(chain(&error)),
+            }
+        }
         tracing::warn!(task = %self.config.task_id, image = %self.name, error = failure, has_image, "image cannot be pulled");
         Ok(Some(fetch_error.into_iter().fold(PullFailure::new(failure).with_local_copy(has_image), PullFailure::with_cause)))
     }
@@ -161,11 +170,21 @@ impl<'a> RestrictedImage<'a> {
         Ok(has_copy(client, &client.engine().await?, &pinned).await?.then_some(pinned))
     }
 
+    async fn fetch_from_service(&self) -> Result<bool, crate::images::ImageError> {
+        let is_fetched = self.sources.images.fetch_from_service(self.config, SearchKind::ForRestrictedTask).await?;
+        let Some(pinned) = ImageName::parse(&self.name.agent_tag()).filter(|_| is_fetched) else { return Ok(false) };
+        self.sources.confirmed_images.insert(Confirmation { stack: self.stack.to_owned(), name: self.name.clone(), pinned }).await;
+        Ok(true)
+    }
+
     /// The inner result is the registry's.
     async fn pull(&self, time_limit: Duration) -> Result<Result<(), PullError>, ExecutorError> {
         let ImageSources { client, images, confirmed_images } = self.sources;
         let engine = client.engine().await?;
-        let auth = &self.config.registry_auth;
+        let auth = match images.credentials(self.config).await {
+            Ok(auth) => auth,
+            Err(error) => return Ok(Err(error)),
+        };
         let Ok(response) = timeout(time_limit, self.query_registry(auth.as_deref())).await else {
             return Ok(Err(PullError::Stalled(time_limit)));
         };
@@ -175,7 +194,7 @@ impl<'a> RestrictedImage<'a> {
         let Some(pinned) = pinned else { return Ok(Err(PullError::Rejected(response.error_message()))) };
         let pinned = if self.name.digest().is_some() { self.name.clone() } else { pinned };
         if !has_copy(client, &engine, &pinned.to_string()).await?
-            && let Err(error) = images.pull(client, &engine, (pinned.to_string(), auth.clone()), false).await
+            && let Err(error) = images.pull(client, &engine, (pinned.to_string(), auth), false).await
         {
             return Ok(Err(error));
         }

@@ -13,19 +13,21 @@ use axum::{body::Body, response::Response};
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swarm_access::{Denial, Principal, View, missing_registry_grant};
+use swarm_access::{Denial, Principal, View, login_for_lookup, missing_registry_grant};
 use swarm_engine_api::{
     Query, decode,
-    pinning::{IMAGE_POINTER, omits_pinning, pin_image},
+    pinning::{DockerCli, IMAGE_POINTER, pin_image},
 };
 use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG, restriction::may_use_image_copy};
 use swarm_types::{
+    STACK_LABEL,
     access::{GrantKind, Grants, Right},
     validate::{ImageReference, InvalidSpec},
 };
 
 pub(in crate::api::port) async fn inspect(call: PortRequest) -> ApiResult {
-    let distribution = resolve_image(&call.context, &call.view, &call.target, call.http.headers());
+    let stack = Some(call.query.get("stack")).filter(|stack| !stack.is_empty());
+    let distribution = resolve_image(&call.context, &call.view, &call.target, stack, call.http.headers());
     json(StatusCode::OK, &distribution.await?)
 }
 
@@ -51,7 +53,7 @@ pub(in crate::api::port) async fn login(mut call: PortRequest) -> ApiResult {
 }
 
 /// Returns the host of the address, if a stack of the client may use a repository there.
-fn check_registry(view: &View, address: &str) -> ApiResult<String> {
+pub(in crate::api) fn check_registry(view: &View, address: &str) -> ApiResult<String> {
     let host = address.split_once("://").map_or(address, |(_, rest)| rest).split('/').next().unwrap_or_default();
     let policies = view.state.access().policies().filter(|policy| view.principal.rights.covers(Some(&policy.name)));
     let mut granted = policies.flat_map(|policy| policy.grants.values(GrantKind::Registry).chain(policy.grants.values(GrantKind::Image)));
@@ -65,12 +67,16 @@ fn check_registry(view: &View, address: &str) -> ApiResult<String> {
     Ok(host.to_owned())
 }
 
-async fn resolve_image(context: &Context, view: &View, image: &str, headers: &HeaderMap) -> ApiResult<Value> {
+async fn resolve_image(context: &Context, view: &View, image: &str, stack: Option<&str>, headers: &HeaderMap) -> ApiResult<Value> {
     let (name, reference) =
         ImageName::parse(image).zip(ImageReference::parse(image).ok()).ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
     let query = if check_image(view, &name, &reference)? { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
     let mut request = Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
-    if let Some(credentials) = headers.get(headers::REGISTRY_AUTH) {
+    if let Some((login, access)) = login_for_lookup(view, stack, &reference).zip(context.node_access.as_ref()) {
+        let credentials = access.streams.helpers.credentials(login).await;
+        let credentials = credentials.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
+        request = request.header(headers::REGISTRY_AUTH, credentials.header());
+    } else if let Some(credentials) = headers.get(headers::REGISTRY_AUTH) {
         request = request.header(headers::REGISTRY_AUTH, credentials);
     }
     let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
@@ -107,11 +113,9 @@ pub(in crate::api::port) async fn pin_update(
     request: &mut Request<Body>,
 ) -> ApiResult<Option<String>> {
     let Some(target) = path.strip_prefix("/services/").and_then(|rest| rest.strip_suffix("/update")) else { return Ok(None) };
-    let is_unpinned = request.headers().get(header::USER_AGENT).is_some_and(|agent| omits_pinning(agent.as_bytes()));
-    if !is_unpinned
-        || request.method() != Method::POST
-        || Query::parse(request.uri().query().unwrap_or_default()).get("rollback") == "previous"
-    {
+    let client = request.headers().get(header::USER_AGENT).and_then(|agent| DockerCli::of_user_agent(agent.as_bytes()));
+    let Some(client) = client else { return Ok(None) };
+    if request.method() != Method::POST || Query::parse(request.uri().query().unwrap_or_default()).get("rollback") == "previous" {
         return Ok(None);
     }
     let bytes = read_in_time(request.body_mut()).await?;
@@ -119,10 +123,11 @@ pub(in crate::api::port) async fn pin_update(
     *request.body_mut() = bytes.into();
     let state = current_state(context).await?;
     let view = View { principal: Principal::of(&state, subject, crate::now())?, state };
-    let Some((name, stored)) = changed_tag(&view, target, &spec) else { return Ok(None) };
-    let distribution = resolve_image(context, &view, &name, request.headers());
-    let distribution = distribution.await.inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
-    let warning = pin_image(&mut spec, &name, stored, distribution.ok().and_then(|value| serde_json::from_value(value).ok()));
+    let changed = changed_tag(&view, target, &spec).filter(|(name, stored)| client.needs_lookup(name, stored));
+    let Some((name, stored)) = changed else { return Ok(None) };
+    let distribution = resolve_image(context, &view, &name, spec["Labels"][STACK_LABEL].as_str(), request.headers()).await;
+    let distribution = distribution.inspect_err(|error| tracing::debug!(image = name, %error, "could not pin an image"));
+    let warning = pin_image(client, &mut spec, &name, stored, distribution.ok().and_then(|value| serde_json::from_value(value).ok()));
     *request.body_mut() = spec.to_string().into();
     Ok(warning)
 }

@@ -18,4 +18,5 @@ mod exec_id;
 mod node_request;
 mod task_container;
 
-pub(in crate::api) use node_request::NodeAccess;
+pub(in crate::api) use distribution::check_registry;
+pub(in crate::api) use node_request::{NodeAccess, read_json, send};

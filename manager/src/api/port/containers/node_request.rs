@@ -82,7 +82,7 @@ pub(super) fn new_request(call: &PortRequest, method: Method, path: &str, parame
 }
 
 /// Returns a success, or the upgrade that the request has asked for. Every other response becomes an error.
-pub(super) async fn send(stream: Box<dyn ByteStream>, request: Request<Body>) -> ApiResult {
+pub(in crate::api) async fn send(stream: Box<dyn ByteStream>, request: Request<Body>) -> ApiResult {
     let may_upgrade = request.headers().contains_key(header::UPGRADE);
     let time_limit = if request.method() == Method::PUT { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| ApiError::NodeLost)?;
@@ -105,7 +105,7 @@ pub(super) async fn send(stream: Box<dyn ByteStream>, request: Request<Body>) ->
     }
 }
 
-pub(super) async fn read_json<T: DeserializeOwned>(response: Response<Body>) -> ApiResult<T> {
+pub(in crate::api) async fn read_json<T: DeserializeOwned>(response: Response<Body>) -> ApiResult<T> {
     let bytes = timeout(RESPONSE_TIMEOUT, to_bytes(response.into_body(), JSON_BYTES_MAX)).await.map_err(|_| ApiError::Deadline)?;
     bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).ok_or(ApiError::NodeResponse)
 }

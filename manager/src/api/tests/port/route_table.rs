@@ -40,6 +40,9 @@ const EXPECTATIONS: &str = "
     POST /swarm/volumes/{id}/cancel-move root 400 403
     POST /swarm/volumes/{id}/forget root 404 403
     POST /swarm/volumes/{id}/adopt root 400 403
+    GET /swarm/registries viewer 200 200
+    POST /swarm/registries/{id}/login root 400 403
+    DELETE /swarm/registries/{id} root 400 403
     GET /swarm/users admin 200 200
     GET /swarm/users/{id} admin 200 404
     POST /swarm/users/create admin 201 403

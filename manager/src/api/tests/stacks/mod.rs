@@ -9,6 +9,7 @@ mod plan_properties;
 mod plans;
 mod policies;
 mod quotas;
+mod registries;
 mod routes;
 mod rules;
 mod schedules;

@@ -147,3 +147,34 @@ fn a_node_gets_only_the_versions_of_its_tasks() {
     let Assignment { tasks, payloads, .. } = assign(&mut world);
     assert_eq!((tasks[0].spec, payloads.versions[0].1.data.bytes(), payloads.secrets_removed), (spec_id(2), &[2][..], vec![secret(1)]));
 }
+
+#[test]
+fn a_login_reaches_only_the_nodes_with_its_images_and_changes_no_task() {
+    let mut world = World::default();
+    let now = Timestamp::default();
+    let id = swarm_types::ServiceId::from_random([1; 16]);
+    let mut spec = SharedSpec { service_id: Some(id), ..swarm_fixtures::spec(spec_id(1)) };
+    spec.template.container_spec = Some(ContainerSpec { image: "r.test/web".into(), ..ContainerSpec::default() });
+    let mut service = swarm_fixtures::service(id, "web", spec.id, now);
+    service.current.registry_auth = Some(Arc::new(RegistryAuth::of_password("r.test", "ci", "token")));
+    let nodes = [1, 2].map(|n| Object::Node(Arc::new(first_node(node(n), n.into(), "10.0.0.1:2377", Availability::Active, now))));
+    world.put(Actor::Operator, nodes.into());
+    world.put(Actor::Operator, vec![Object::Spec(Arc::new(spec)), Object::Service(Arc::new(service))]);
+    world.put(Actor::Planner, vec![Object::Task(Arc::new(task(1, 1, 1, TaskState::Assigned)))]);
+    let mut sessions = [1, 2].map(|n| (node(n), SentAssignments::default()));
+    // The users that each node receives, and the number of its changed tasks.
+    let mut assign = |World { state, journal }: &mut World| {
+        sessions.each_mut().map(|(node, sent)| {
+            let update = sent.network_update(journal, state, *node);
+            let assignment = sent.assign(state, *node, update)?;
+            let users: String = assignment.payloads.registry_auths.iter().filter_map(|(_, auth)| auth.field("username")).collect();
+            Some((users, assignment.tasks.len()))
+        })
+    };
+    assert_eq!(assign(&mut world), [Some(("ci".to_owned(), 1)), Some((String::new(), 0))]);
+    for (registry, expected) in [("other.test", None), ("r.test", Some(("stored".to_owned(), 0)))] {
+        let login = swarm_state::RegistryLogin::new(registry, None, RegistryAuth::of_password(registry, "stored", "password"), now);
+        world.put(Actor::Operator, vec![Object::RegistryLogin(Arc::new(login))]);
+        assert_eq!(assign(&mut world), [expected, None]);
+    }
+}

@@ -1,0 +1,226 @@
+//! Reads from a registry which configs the digest of an image stands for. The Engine API does not tell, and an engine keeps no manifest.
+//!
+//! Each manifest must have the digest under which it was requested, so the result does not depend on the transport.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use serde_json::Value;
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_types::{Platform, RegistryAuth, validate::ImageReference};
+use tower::BoxError;
+use url::Url;
+
+/// The limit of the distribution specification.
+const MANIFEST_BYTES_MAX: usize = 4 << 20;
+/// Further manifests of an index are ignored.
+const PLATFORMS_MAX: usize = 16;
+const REDIRECTS_MAX: usize = 3;
+const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ManifestError {
+    #[error("the request to the registry failed")]
+    Request(#[source] BoxError),
+    #[error("the registry responded with {0}")]
+    Status(StatusCode),
+    #[error("the registry sent another manifest than {0}")]
+    Digest(String),
+}
+
+impl ManifestError {
+    /// Whether another attempt with the same credentials would have the same result.
+    pub(crate) fn is_final(&self) -> bool {
+        match self {
+            Self::Request(_) => false,
+            Self::Status(status) => status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS,
+            Self::Digest(_) => true,
+        }
+    }
+}
+
+fn request_error(error: impl Into<BoxError>) -> ManifestError {
+    ManifestError::Request(error.into())
+}
+
+/// Reads from one repository.
+pub(crate) struct RegistryClient {
+    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    image: ImageReference,
+    auth: Option<Arc<RegistryAuth>>,
+    /// Whether the engine may reach the registry without TLS.
+    is_insecure: bool,
+    /// The response to the registry's last challenge.
+    authorization: Option<String>,
+}
+
+impl RegistryClient {
+    /// Trusts the roots of the host, and those that the engine has for this registry. Blocks.
+    pub(crate) fn new(image: ImageReference, auth: Option<Arc<RegistryAuth>>, is_insecure: bool) -> Self {
+        let files = std::fs::read_dir(format!("/etc/docker/certs.d/{}", image.domain)).into_iter().flatten().flatten();
+        let files = files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten());
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().expect("the default provider supports the default versions");
+        let tls = builder.with_root_certificates(roots).with_no_client_auth();
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        Self { http: Client::builder(TokioExecutor::new()).build(connector), image, auth, is_insecure, authorization: None }
+    }
+
+    /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts, because registries count each manifest.
+    pub(crate) async fn read_configs(
+        mut self,
+        digest: &str,
+        is_needed: impl Fn(Platform) -> bool,
+    ) -> Result<BTreeSet<String>, ManifestError> {
+        let mut manifests = vec![self.read_manifest(digest).await?];
+        let mut digests = Vec::new();
+        for entry in manifests[0]["manifests"].as_array().into_iter().flatten() {
+            let text = |key: &str| entry["platform"][key].as_str().unwrap_or_default().to_owned();
+            // Nodes report a variant of `arm`.
+            let architecture = Some(text("architecture")).filter(|word| word != "arm").unwrap_or_default();
+            digests.extend(read_digest(entry).filter(|_| is_needed(Platform { architecture, os: text("os") })));
+        }
+        digests.truncate(PLATFORMS_MAX);
+        for digest in digests {
+            manifests.push(self.read_manifest(&digest).await?);
+        }
+        Ok(manifests.iter().filter_map(|manifest| read_digest(&manifest["config"])).collect())
+    }
+
+    async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
+        let mut response = self.request_manifest(expected).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            let challenge = response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok());
+            self.authorization = self.authorize(challenge.unwrap_or_default()).await?;
+            response = self.request_manifest(expected).await?;
+        }
+        let body = body_of(response)?;
+        let hex = digest(&SHA256, &body).as_ref().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+        if expected != format!("sha256:{hex}") {
+            return Err(ManifestError::Digest(expected.to_owned()));
+        }
+        serde_json::from_slice(&body).map_err(request_error)
+    }
+
+    async fn request_manifest(&self, digest: &str) -> Result<Response<Bytes>, ManifestError> {
+        let host = if self.image.domain == "docker.io" { "registry-1.docker.io" } else { self.image.domain.as_str() };
+        let url = |scheme: &str| Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path)).map_err(request_error);
+        let authorization = self.authorization.as_deref();
+        match self.send(url("https")?, authorization, None).await {
+            Err(_) if self.is_insecure => self.send(url("http")?, authorization, None).await,
+            response => response,
+        }
+    }
+
+    /// Returns the header for a challenge such as `Bearer realm="https://auth.example/token",service="registry.example"`.
+    async fn authorize(&self, challenge: &str) -> Result<Option<String>, ManifestError> {
+        use base64::{Engine as _, engine::general_purpose::STANDARD};
+        let field = |name: &str| self.auth.as_ref()?.field(name);
+        let account = field("username").zip(field("password")).map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
+        let basic = account.or_else(|| field("auth")).map(|encoded| format!("Basic {encoded}"));
+        let parameter = |name: &str| Some(challenge.split_once(&format!("{name}=\""))?.1.split_once('"')?.0);
+        let Some(realm) = parameter("realm").filter(|_| challenge.to_ascii_lowercase().starts_with("bearer")) else { return Ok(basic) };
+        let mut url = Url::parse(realm).map_err(request_error)?;
+        let scope = format!("repository:{}:pull", self.image.path);
+        let pairs = [("service", parameter("service").unwrap_or_default()), ("scope", scope.as_str())];
+        let form = field("identitytoken").map(|token| {
+            let grant = [("grant_type", "refresh_token"), ("client_id", "swarm"), ("refresh_token", token.as_str())];
+            url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).extend_pairs(grant).finish()
+        });
+        url.query_pairs_mut().extend_pairs(pairs);
+        let body = body_of(self.send(url, basic.as_deref(), form).await?)?;
+        let issued: Value = serde_json::from_slice(&body).map_err(request_error)?;
+        Ok(issued["token"].as_str().or(issued["access_token"].as_str()).map(|token| format!("Bearer {token}")))
+    }
+
+    /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another origin.
+    async fn send(&self, mut url: Url, authorization: Option<&str>, form: Option<String>) -> Result<Response<Bytes>, ManifestError> {
+        let origin = url.origin();
+        for _ in 0..=REDIRECTS_MAX {
+            if url.scheme() != "https" && !self.is_insecure {
+                return Err(request_error("the registry refers to an address without TLS"));
+            }
+            let mut request = Request::get(url.as_str()).header(header::ACCEPT, MANIFEST_TYPES).header(header::USER_AGENT, "swarm");
+            if let Some(value) = authorization.filter(|_| url.origin() == origin) {
+                request = request.header(header::AUTHORIZATION, value);
+            }
+            let form = form.clone().filter(|_| url.origin() == origin);
+            if form.is_some() {
+                request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+            }
+            let request = request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
+            let (head, body) = self.http.request(request).await.map_err(request_error)?.into_parts();
+            let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
+            let Some(location) = location.filter(|_| head.status.is_redirection()) else {
+                let body = Limited::new(body, MANIFEST_BYTES_MAX).collect().await.map_err(ManifestError::Request)?;
+                return Ok(Response::from_parts(head, body.to_bytes()));
+            };
+            url = url.join(location).map_err(request_error)?;
+        }
+        Err(request_error("the registry redirects too often"))
+    }
+}
+
+fn body_of(response: Response<Bytes>) -> Result<Bytes, ManifestError> {
+    if response.status().is_success() { Ok(response.into_body()) } else { Err(ManifestError::Status(response.status())) }
+}
+
+/// Ignores a malformed digest, because it becomes a part of a URL or of the state.
+fn read_digest(descriptor: &Value) -> Option<String> {
+    ImageReference::parse(&format!("any@{}", descriptor["digest"].as_str()?)).ok()?.digest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::{Router, extract::Request, response::IntoResponse as _};
+    use serde_json::json;
+
+    fn digest_of(text: &str) -> String {
+        digest(&SHA256, text.as_bytes()).as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    }
+
+    #[tokio::test]
+    async fn an_index_behind_a_token_yields_the_configs_of_the_needed_platforms() {
+        let manifest = json!({"config": {"digest": digest_of("config")}}).to_string();
+        let entry =
+            |text: &str, architecture: &str| json!({"digest": digest_of(text), "platform": {"architecture": architecture, "os": "linux"}});
+        let index = json!({"manifests": [entry("missing", "s390x"), entry(&manifest, "amd64")]}).to_string();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let texts = [index.clone(), manifest];
+        let serve = move |request: Request| {
+            let authorization = request.headers().get(header::AUTHORIZATION).map(|value| value.to_str().unwrap());
+            let challenge = [(header::WWW_AUTHENTICATE, format!("Bearer realm=\"http://{address}/token\",service=\"s\""))];
+            std::future::ready(match (request.uri().path(), authorization) {
+                ("/token", Some("Basic bWU6cHc=")) => json!({"token": "t"}).to_string().into_response(),
+                // An unknown digest gets the index.
+                (path, Some("Bearer t")) => texts[usize::from(path.ends_with(&digest_of(&texts[1])))].clone().into_response(),
+                _ => (StatusCode::UNAUTHORIZED, challenge).into_response(),
+            })
+        };
+        let _server =
+            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future()));
+        let read = async |password: &str, text: &str, is_insecure: bool| {
+            let image = ImageReference::parse(&format!("{address}/shop")).unwrap();
+            let client = RegistryClient::new(image, Some(Arc::new(RegistryAuth::of_password("r", "me", password))), is_insecure);
+            client.read_configs(&digest_of(text), |platform| platform.architecture == "amd64").await
+        };
+        assert_eq!(read("pw", &index, true).await.unwrap(), BTreeSet::from([digest_of("config")]));
+        assert!(matches!(read("pw", "other", true).await, Err(ManifestError::Digest(_))));
+        assert!(matches!(read("wrong", &index, true).await, Err(ManifestError::Status(StatusCode::UNAUTHORIZED))));
+        assert!(matches!(read("pw", &index, false).await, Err(ManifestError::Request(_))));
+    }
+}
