@@ -63,6 +63,7 @@ pub fn new_service_with(
         writer_origin: Default::default(),
         revision: Default::default(),
         job: None,
+        cancelled_iteration: None,
         schedule: None,
     };
     advance_job(&mut service, None, now);

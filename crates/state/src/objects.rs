@@ -250,6 +250,9 @@ pub struct Service {
     /// Present only for jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<JobStatus>,
+    /// An iteration of the job that starts no further container, because its deployment has failed or was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled_iteration: Option<Version>,
     /// Present only for a job on a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Arc<crate::ScheduleState>>,
@@ -294,6 +297,12 @@ impl Service {
         self.update.as_ref().is_some_and(|update| {
             matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
         })
+    }
+
+    /// Whether the current iteration of the job is cancelled.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.job.is_some_and(|job| Some(job.job_iteration) == self.cancelled_iteration)
     }
 
     /// Returns the specs from which the planner creates tasks.

@@ -5,9 +5,7 @@
 
 use super::{Actor, LoopState, StepError, now};
 use crate::worker::{record::Transition, step::Observation};
-use swarm_types::{Extensions, SpecId, TaskState, limits::truncate_status_text};
-
-const ERROR_PREFIX: &str = "reload failed: ";
+use swarm_types::{Extensions, SpecId, TaskState, TaskStatus, limits::truncate_status_text};
 
 impl Actor {
     /// A task that is still starting may lack its signal handler, so its reload waits.
@@ -58,7 +56,7 @@ impl Actor {
     }
 
     async fn report_reload(&mut self, error: Option<String>) {
-        let mut err = error.map(|error| format!("{ERROR_PREFIX}{error}")).unwrap_or_default();
+        let mut err = error.map(|error| format!("{}{error}", TaskStatus::RELOAD_FAILED)).unwrap_or_default();
         truncate_status_text(&mut err);
         if err != self.record.status.err {
             self.record.apply(Transition { state: TaskState::Running, message: None, err }, self.observed.container(), now());

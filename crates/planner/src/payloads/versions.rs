@@ -32,14 +32,23 @@ pub fn make_payload_current(state: &State, id: PayloadId, number: u64, now: Time
         Some(secret) => Object::Secret(with_data(secret, data, now)),
         None => Object::Config(with_data(state.config(id.into())?, data, now)),
     };
-    Some(std::iter::once(Change::update(object)).chain(switch_version(state, id, number, None)).collect())
+    Some(std::iter::once(Change::update(object)).chain(switch_version(state, id, number, |_| {})).collect())
 }
 
 /// Keeps the stored data as a former version, and returns the number of a new current one. The same batch must write the new data.
+///
+/// A secret without a hold is *rotated*: its client deploys nothing, so no rollback of a deployment undoes the change.
 #[must_use]
 pub fn replace_payload_data(state: &State, id: PayloadId, held_since: Option<Timestamp>) -> (u64, Vec<Change>) {
     let number = current_version(state, id).1.number_max + 1;
-    (number, switch_version(state, id, number, held_since))
+    let is_rotation = held_since.is_none() && state.secret(id.into()).is_some();
+    let describe = |details: &mut CurrentVersion| {
+        details.held_since = held_since;
+        if is_rotation {
+            details.last_rotation = number;
+        }
+    };
+    (number, switch_version(state, id, number, describe))
 }
 
 /// Returns the changes that accompany the removal of a secret or config.
@@ -75,15 +84,17 @@ pub(super) fn current_version(state: &State, id: PayloadId) -> (u64, CurrentVers
         VersionContent::Current(details) => Some((stored.id.number, details)),
         VersionContent::Stored(_) => None,
     });
-    stored.unwrap_or((1, CurrentVersion { number_max: 1, held_since: None }))
+    stored.unwrap_or((1, CurrentVersion { number_max: 1, held_since: None, last_rotation: 0 }))
 }
 
-fn switch_version(state: &State, id: PayloadId, number: u64, held_since: Option<Timestamp>) -> Vec<Change> {
+fn switch_version(state: &State, id: PayloadId, number: u64, edit: impl FnOnce(&mut CurrentVersion)) -> Vec<Change> {
     let Some(spec) = state.payload(id) else { return Vec::new() };
     let (former, details) = current_version(state, id);
+    let mut details = CurrentVersion { number_max: details.number_max.max(number), held_since: None, ..details };
+    edit(&mut details);
     vec![
         put_version(state, id, former, VersionContent::Stored(spec.data.clone())),
-        put_version(state, id, number, VersionContent::Current(CurrentVersion { number_max: details.number_max.max(number), held_since })),
+        put_version(state, id, number, VersionContent::Current(details)),
     ]
 }
 

@@ -31,4 +31,7 @@ pub struct CurrentVersion {
     pub number_max: u64,
     /// Set if the client may go on to update the services of the payload's stack, as `docker stack deploy` does.
     pub held_since: Option<Timestamp>,
+    /// The newest version of a secret that `secret update` has stored, or zero. The versions below it count as revoked.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub last_rotation: u64,
 }

@@ -16,7 +16,7 @@ pub struct StackDeployment {
     pub target: StackRevisionId,
     /// The revision to which a failure returns.
     pub fallback: Option<StackRevisionId>,
-    /// A rollback keeps the current counts, and starts no canary.
+    /// A rollback has no order, and starts no canary.
     pub is_rollback: bool,
     pub outcome: Outcome,
     pub message: String,
@@ -50,6 +50,9 @@ pub struct DeploymentStep {
     pub started_at: Timestamp,
     /// Whether this deployment has written the service, or has taken over its update. Otherwise the update status is an earlier one.
     pub owns_update: bool,
+    /// The count that this step, or a failed deployment before it, has overwritten. A rollback returns to it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub former_replicas: Option<u64>,
     /// The reason of a failure.
     #[serde(skip_serializing_if = "is_default")]
     pub message: String,

@@ -157,6 +157,14 @@ impl TaskCause {
 }
 
 impl TaskStatus {
+    /// Begins the error of a running task that could not reload its secrets and configs.
+    pub const RELOAD_FAILED: &str = "reload failed: ";
+
+    #[must_use]
+    pub fn has_failed_reload(&self) -> bool {
+        self.state == TaskState::Running && self.err.starts_with(Self::RELOAD_FAILED)
+    }
+
     /// Returns the status without what only the managers read.
     #[must_use]
     pub fn to_api(&self) -> Self {
