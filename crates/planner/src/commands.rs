@@ -137,7 +137,8 @@ pub fn set_registry_auth(changes: &mut [Change], auth: Option<Arc<RegistryAuth>>
     }
 }
 
-/// Swaps the current and the previous spec, so a second rollback undoes the first. Propose as `Actor::Operator`.
+/// Swaps the current and the previous spec, so a second rollback undoes the first. The spec of a canary is dropped instead. Propose as
+/// `Actor::Operator`.
 pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>, NoPreviousSpec> {
     let mut updated = service.clone();
     let Some(previous) = updated.previous.take() else {
@@ -145,7 +146,8 @@ pub fn rollback_service(service: &Service, now: Timestamp) -> Result<Vec<Change>
     };
     updated.spec_version = Version::default();
     updated.endpoint = endpoint_after(&service.endpoint, &previous.spec);
-    updated.previous = Some(std::mem::replace(&mut updated.current, restore_count(previous, service)));
+    let replaced = std::mem::replace(&mut updated.current, restore_count(previous, service));
+    updated.previous = service.canary.is_none().then_some(replaced);
     updated.updated_at = now;
     updated.rollout = None;
     advance_job(&mut updated, Some(&service.current.spec), now);

@@ -341,7 +341,11 @@ impl Planner {
             self.dirty_set.affinities |= old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
         }
         let only_bookkeeping = old.zip(new).is_some_and(|(old, new)| {
-            old.current == new.current && old.update == new.update && old.job == new.job && old.stable() == new.stable()
+            old.current == new.current
+                && old.update == new.update
+                && old.job == new.job
+                && old.is_cancelled() == new.is_cancelled()
+                && old.stable() == new.stable()
         });
         if only_bookkeeping {
             self.dirty_set.mark_service(id)

@@ -1,6 +1,7 @@
 //! Decides whether a change of a service is a revision, and how a revision ended.
 
 use crate::{
+    payloads::follow_rotations_again,
     predicates::{ended_by_itself, is_desired},
     service_status::{job_size, service_status},
     specs::{
@@ -26,6 +27,9 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         return;
     }
     let is_rollback = service.is_rolled_back();
+    if is_rollback && !is_same_spec(&old.current.spec, &service.current.spec) {
+        follow_rotations_again(state, service);
+    }
     let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
     let description = match restored {
         Some(former) => format!("rollback to {}", former.api.number),
@@ -50,7 +54,13 @@ pub fn service_revisions(state: &State, service: &Service) -> Vec<ServiceRevisio
 /// Whether two specs differ at most in the count, and in how a client writes the same settings.
 #[must_use]
 pub fn is_same_revision(one: &StoredSpec, other: &StoredSpec) -> bool {
-    one.payload_versions == other.payload_versions && (one.spec == other.spec || without_count(&one.spec) == without_count(&other.spec))
+    one.payload_versions == other.payload_versions && is_same_spec(&one.spec, &other.spec)
+}
+
+/// Like [`is_same_revision`], without the versions of secrets and configs.
+#[must_use]
+pub fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one == other || without_count(one) == without_count(other)
 }
 
 /// Returns a form that is equal for specs with the same meaning.

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - During a canary the previous spec is the stable one with the current count, so a rollback replaces no replica.
 //! - Only a promotion, or a spec without the label, gives the new spec to a replica.
+//! - A rejected canary never becomes the previous spec.
 //! - A proxy that does not report prevents an automatic promotion.
 
 mod checks;

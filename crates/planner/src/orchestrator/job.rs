@@ -6,8 +6,17 @@
 use super::{orphans, reaper, replacement::step, service_pass::ServicePass, slot::reconcile_slot};
 use crate::{dirty_set::DirtySlots, plan::Progress, predicates::is_live, service_status::job_size, slots::SlotKey};
 use std::collections::BTreeSet;
+use swarm_types::TaskState;
 
 pub(crate) fn reconcile_job(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progress {
+    let progress = reconcile_slots(pass, dirty);
+    if pass.service().is_cancelled() {
+        stop_unstarted_tasks(pass);
+    }
+    progress
+}
+
+fn reconcile_slots(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progress {
     let keys = pass.dirty_keys(dirty);
     for key in &keys {
         if pass.is_full() {
@@ -19,6 +28,15 @@ pub(crate) fn reconcile_job(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) 
     let started = if pass.is_global { Progress::Complete } else { start_slots(pass) };
     let reaped = keys.into_iter().map(|key| reaper::reap(pass, key)).max();
     started.max(reaped.unwrap_or(Progress::Complete))
+}
+
+/// A container that has started may finish. A stopped task keeps its slot, so the job counts as failed and the next deployment runs it.
+fn stop_unstarted_tasks(pass: &mut ServicePass<'_, '_>) {
+    for key in pass.all_slots() {
+        for task in pass.tasks(key).iter().filter(|task| is_live(task) && task.status.state < TaskState::Starting) {
+            pass.stop(key, task.id, false);
+        }
+    }
 }
 
 /// Starts as many slots as the concurrency allows, lowest numbers first.

@@ -12,12 +12,14 @@ use crate::{
         template::{Templates, violates_own_placement},
     },
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State, Task};
-use swarm_types::{NodeId, NodeState, TaskId, TaskState, Timestamp};
+use swarm_types::{Availability, NodeId, NodeState, TaskId, TaskState, Timestamp};
 
 const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
 const NODE_DOWN: &str = "node has been down for 24 hours";
+/// Covers a restart or an upgrade of the agent, and a short partition.
+const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) enum OrphanDecision {
     /// Orphan the task with this status message.
@@ -39,6 +41,17 @@ pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDeci
         }
         Some(_) => OrphanDecision::Keep,
     }
+}
+
+/// Whether a job's task waits for the return of its node, which is down. The caller knows that no other task would take its work.
+pub(crate) fn awaits_node(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) -> bool {
+    let is_away = |node: &Node| node.api.status.state == NodeState::Down && node.api.spec.availability != Availability::Drain;
+    let Some(node) = pass.planning.node(task.node_id).filter(|node| pass.is_job && is_on_node(task) && is_away(node)) else { return false };
+    let until = node.state_since.after(NODE_RETURN_TIMEOUT);
+    if pass.planning.now < until {
+        pass.recheck_at(until, key);
+    }
+    pass.planning.now < until
 }
 
 pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {

@@ -124,6 +124,9 @@ fn retry_if_failed(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task) {
     let retries_max = if rules.max_attempts == 0 { RETRIES } else { rules.max_attempts };
     let attempts = pass.tasks(key).iter().filter(|other| other.job_iteration == task.job_iteration).count() as u64;
     let retries = rules.condition != RestartCondition::None && attempts <= retries_max && !is_excluded;
+    if !retries && orphans::awaits_node(pass, key, task) {
+        return;
+    }
     pass.stop(key, task.id, retries);
     if retries {
         let start_after = (ended_by_itself(task) && !rules.delay.is_zero()).then(|| pass.planning.now.after(rules.delay));

@@ -2,8 +2,12 @@
 
 use crate::{cron::runs_on_update, specs::defaults::normalized};
 use std::{cell::LazyCell, collections::BTreeMap};
-use swarm_state::{Service, State};
-use swarm_types::{PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec, access::stack_of, deploy::PayloadVersions};
+use swarm_state::{Service, StackDeployment, State};
+use swarm_types::{
+    PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec,
+    access::stack_of,
+    deploy::{PayloadVersions, ServicePhase},
+};
 
 /// Returns the versions that a new or updated service gets. A deployment passes the versions of its file as `of_stack`, including each 1.
 ///
@@ -30,7 +34,7 @@ pub fn choose_payload_versions(
         if pin.is_some() && !moves_pin {
             return stored;
         }
-        let is_staged = stored > current && is_deploying(state, service);
+        let is_staged = stored > current && running_deployment(state, service).is_some();
         let advances = stored != current && !is_staged && (has_newer_version(state, service, id) || *takes_current);
         of_file.unwrap_or(if advances { current } else { stored })
     };
@@ -45,11 +49,18 @@ pub(super) fn has_newer_version(state: &State, service: &Service, id: PayloadId)
         && state.current_payload_version(id) > PayloadVersionId::selected(id, &service.newest_payload_versions).number
 }
 
-/// Whether the leader deploys the stack of the service.
-pub(super) fn is_deploying(state: &State, service: &Service) -> bool {
-    stack_of(&service.current.spec.labels)
-        .and_then(|name| state.stacks().named(name))
-        .is_some_and(|stack| !stack.deployment.outcome.is_final())
+/// Whether a new version waits for the deployment of the service's stack. A canary may wait for days, so it holds back no other service.
+pub(super) fn awaits_deployment(state: &State, service: &Service) -> bool {
+    running_deployment(state, service).is_some_and(|deployment| {
+        let has_step = |phase| deployment.steps.iter().any(|step| step.phase == phase);
+        let is_updated = deployment.steps.iter().any(|step| step.phase == ServicePhase::Updating && step.name == service.current.spec.name);
+        is_updated || !has_step(ServicePhase::Canary) && (has_step(ServicePhase::Updating) || has_step(ServicePhase::Waiting))
+    })
+}
+
+fn running_deployment<'a>(state: &'a State, service: &Service) -> Option<&'a StackDeployment> {
+    let stack = state.stacks().named(stack_of(&service.current.spec.labels)?)?;
+    Some(&stack.deployment).filter(|deployment| !deployment.outcome.is_final())
 }
 
 /// A forced restart is no change.

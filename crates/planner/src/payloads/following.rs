@@ -5,7 +5,7 @@
 //! reaches the services of its own stack only after that stack has been quiet.
 
 use super::{
-    choice::{choose_payload_versions, has_newer_version, is_deploying},
+    choice::{awaits_deployment, choose_payload_versions, has_newer_version},
     versions::{current_version, delete_unused_versions},
 };
 use crate::{
@@ -48,7 +48,7 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
             _ => now,
         });
         // A running update keeps its verdict and its rollback.
-        match due.min().filter(|_| !service.is_updating() && !is_deploying(state, service)) {
+        match due.min().filter(|_| !service.is_updating() && !awaits_deployment(state, service)) {
             Some(due) if due <= now => plan.batches.push(follow_versions(state, service, now, ids)),
             due => plan.next_pass_at = plan.next_pass_at.into_iter().chain(due).min(),
         }

@@ -4,11 +4,15 @@
 //!
 //! Invariants:
 //! - A service follows only a version above the highest that it has had, so a rollback lasts.
+//! - Only a rollback that changes nothing else undoes the rotation of a secret for good.
 
 mod choice;
 mod following;
+mod rotation;
 mod versions;
 
 pub use choice::choose_payload_versions;
 pub use following::{PayloadPlan, plan_payloads};
+pub(crate) use rotation::follow_rotations_again;
+pub use rotation::{restored_versions, rotated_version};
 pub use versions::{make_payload_current, remove_payload_versions, replace_payload_data, stage_payload};

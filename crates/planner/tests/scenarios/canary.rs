@@ -83,6 +83,7 @@ fn a_rollback_after_scaling_and_a_second_update_keeps_the_count_and_the_replicas
     world.rollback("web");
     assert_eq!(versions(&mut world), "1 1 1 1");
     assert_eq!(replica_ids(&world), replicas);
+    assert!(swarm_planner::rollback_service(world.get("web"), world.now).is_err(), "a second rollback would spread the rejected spec");
 }
 
 #[test]

@@ -204,3 +204,17 @@ fn a_job_on_a_schedule_follows_a_version_without_a_run() {
     world.settle();
     assert_eq!((world.get("web").current.payload_versions.values().next(), world.state.tasks().count()), (Some(&2), 0));
 }
+
+#[test]
+fn a_rotation_outlasts_the_rollback_of_the_update_that_took_it_along() {
+    let config = UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() };
+    for (is_held, expected) in [(false, [2, 2]), (true, [1, 1])] {
+        let mut world = world_with(|spec| spec.update_config = Some(config.clone()));
+        publish(&mut world, is_held);
+        update(&mut world, |spec| container(spec).image = "image:2".into());
+        world.step();
+        world.report("web.1", TaskState::Failed);
+        settled_versions(&mut world);
+        assert_eq!(settled_versions(&mut world), expected);
+    }
+}

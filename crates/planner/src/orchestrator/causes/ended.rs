@@ -3,6 +3,7 @@
 use crate::{
     orchestrator::{
         eligibility::NodeEligibility,
+        orphans::awaits_node,
         replacement::{
             deferred_stop::defer_if_node_is_down,
             overlap::may_outstay_drain,
@@ -19,8 +20,12 @@ use swarm_state::Task;
 /// `eligibility` is that of the slot's node in a global mode, and otherwise `Eligible`.
 pub(crate) fn reconcile_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, task: &Task, eligibility: NodeEligibility) {
     if !is_desired(task) {
-        pass.finish_stopping(key, task);
-    } else if eligibility == NodeEligibility::Unavailable {
+        return pass.finish_stopping(key, task);
+    }
+    if pass.is_job && (pass.is_global || pass.service().is_cancelled() || !should_restart(pass, task)) && awaits_node(pass, key, task) {
+        return;
+    }
+    if eligibility == NodeEligibility::Unavailable {
         let frees_slot = should_restart(pass, task);
         defer_if_node_is_down(pass, key, task);
         pass.stop(key, task.id, frees_slot);

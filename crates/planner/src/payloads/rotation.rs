@@ -1,0 +1,46 @@
+//! Keeps a rollback from bringing back a secret that `secret update` has revoked.
+
+use super::versions::current_version;
+use std::collections::BTreeMap;
+use swarm_state::{Service, State};
+use swarm_types::{PIN_LABEL, PayloadId, ServiceSpec, deploy::PayloadVersions};
+
+/// Returns the version that takes the place of `number`, if a rotation has revoked that one.
+#[must_use]
+pub fn rotated_version(state: &State, id: PayloadId, number: u64) -> Option<u64> {
+    let (current, details) = current_version(state, id);
+    let rotated = details.last_rotation;
+    (number < rotated).then(|| if state.payload_data(id, rotated).is_some() { rotated } else { current })
+}
+
+/// Returns the versions with which `spec` is restored. `replace` returns the successor of each `recorded` version that must not return.
+///
+/// A service that lags behind that successor keeps its version, and follows as usual. A pin restores the recorded versions.
+#[must_use]
+pub fn restored_versions(
+    state: &State,
+    spec: &ServiceSpec,
+    recorded: &PayloadVersions,
+    replace: impl Fn(PayloadId, u64) -> Option<u64>,
+) -> PayloadVersions {
+    if spec.labels.contains_key(PIN_LABEL) {
+        return recorded.clone();
+    }
+    let stored = state.service_named(&spec.name).map(|live| live.stable().unwrap_or(&live.current));
+    let live = stored.iter().flat_map(|stored| stored.spec.task_template.payloads(&stored.payload_versions));
+    let live: BTreeMap<_, _> = live.map(|id| (id.payload, id.number)).collect();
+    let chosen = spec.task_template.payloads(recorded).map(|id| {
+        let successor = replace(id.payload, id.number).map(|number| live.get(&id.payload).map_or(number, |live| number.min(*live)));
+        (id.payload.to_string(), successor.unwrap_or(id.number))
+    });
+    chosen.filter(|(_, number)| *number != 1).collect()
+}
+
+/// Makes a service follow again the rotations that it has lost together with a spec.
+pub(crate) fn follow_rotations_again(state: &State, service: &mut Service) {
+    for id in service.current.spec.task_template.payloads(&service.current.payload_versions) {
+        if rotated_version(state, id.payload, id.number) == Some(state.current_payload_version(id.payload)) {
+            service.newest_payload_versions.insert(id.payload.to_string(), id.number);
+        }
+    }
+}
