@@ -3,9 +3,12 @@
 use crate::{diff::diff_services, history::RevisionError};
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_planner::{is_same_revision, runs_on_update, service_revisions};
+use swarm_planner::{is_same_revision, is_same_spec, restored_versions, rotated_version, runs_on_update, service_revisions};
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
-use swarm_types::deploy::{ObjectChange, Outcome};
+use swarm_types::{
+    canary::CanaryPolicy,
+    deploy::{ObjectChange, Outcome},
+};
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`.
 pub fn diff_service_revisions(
@@ -33,7 +36,7 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
         |other: &ServiceRevision| other.api.outcome == Outcome::Succeeded && !is_same_revision(&other.stored, &service.current);
     let revision = find_revision(service, &revisions, number, is_default)?;
     let number = revision.api.number;
-    let stored = with_current_count(service, revision);
+    let mut stored = with_current_count(service, revision);
     // A rollback to the newest revision would promote its canary, or resume its failed update.
     if number == revisions[0].api.number {
         return Err(RevisionError::Newest { service: stored.spec.name.clone(), number });
@@ -41,7 +44,25 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     if stored.spec.task_template.payload_ids().any(|id| state.payload(id).is_none()) {
         return Err(RevisionError::PayloadRemoved { number, service: stored.spec.name.clone() });
     }
+    if is_rejected_canary(state, service, |other| is_same_revision(other, &stored)) {
+        return Err(RevisionError::RejectedCanary { number, service: stored.spec.name.clone() });
+    }
+    // A return to a revision that differs only in its versions is meant to undo a rotation.
+    if !is_same_spec(&stored.spec, &service.current.spec) {
+        stored.payload_versions = restored_versions(state, &stored.spec, &stored.payload_versions, |id, it| rotated_version(state, id, it));
+    }
     Ok(stored)
+}
+
+/// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced. A rollback starts no canary, so it would
+/// give that spec to all replicas.
+pub(crate) fn is_rejected_canary(state: &State, service: &Service, matches: impl Fn(&StoredSpec) -> bool) -> bool {
+    let is_rejected = |revision: &ServiceRevision| {
+        revision.api.number > 1 && revision.api.outcome != Outcome::Succeeded && CanaryPolicy::of(&revision.stored.spec).count > 0
+    };
+    let mut revisions = service_revisions(state, service);
+    revisions.retain(|revision| matches(&revision.stored));
+    !matches(service.stable().unwrap_or(&service.current)) && !revisions.is_empty() && revisions.iter().all(is_rejected)
 }
 
 fn find_revision<'a>(

@@ -8,10 +8,12 @@ use super::{
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{ended_by_itself, has_failed_update};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
-use swarm_types::{TaskState, Timestamp, deploy::ServicePhase};
+use swarm_types::{RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long after the last other service has started.
 const WARM_UP: Duration = Duration::from_secs(30);
+/// In this time an agent clears the error of an earlier reload, or repeats a reload that the engine has delayed.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Judge<'a> {
     pub(super) state: &'a State,
@@ -38,7 +40,8 @@ impl Judge<'_> {
             step.message = observed.describe_trouble(self.state).unwrap_or_else(|| "its tasks keep failing".to_owned());
             step.failed_task = observed.last_failure.map(|task| task.id);
             return stop_job_retries(observed);
-        } else if is_open(step.phase) {
+        } else if is_open(step.phase) || !observed.is_ready() && !self.deployment.steps.iter().any(|other| is_open(other.phase)) {
+            // A service may have lost a task since its step, so the verdict checks each one again.
             return self.advance_phase(step, observed);
         }
         Vec::new()
@@ -66,8 +69,10 @@ impl Judge<'_> {
     }
 
     fn is_stable(&self, step: &DeploymentStep, observed: &Observation<'_>) -> bool {
-        let since = observed.running_since;
-        let since = if since > step.started_at { since.max(self.time.leader_since) } else { since };
+        // A reload changes tasks that have run for long.
+        let reloads = step.owns_update && observed.service.current.spec.labels.contains_key(RELOAD_LABEL) && observed.desired > 0;
+        let since = if reloads { observed.running_since.max(step.started_at) } else { observed.running_since };
+        let since = if reloads || since > step.started_at { since.max(self.time.leader_since) } else { since };
         self.time.now >= since.after(observed.monitor())
     }
 
@@ -75,6 +80,9 @@ impl Judge<'_> {
     fn have_tasks_failed(&self, step: &DeploymentStep, observed: &Observation<'_>) -> bool {
         if observed.service.is_updating() || observed.is_ready() {
             return false;
+        }
+        if observed.unready.iter().any(|task| task.status.has_failed_reload()) {
+            return self.time.now >= step.started_at.max(self.time.leader_since).after(RELOAD_TIMEOUT);
         }
         let may_cure = |other: &DeploymentStep, crashed_at: Timestamp| {
             self.view.observations.get(&*other.name).filter(|_| other.name != step.name).is_some_and(|tasks| {

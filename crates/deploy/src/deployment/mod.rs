@@ -2,6 +2,7 @@
 //! `steps.rs` writes what is due, and `verdict.rs` ends it.
 
 mod baseline;
+mod jobs;
 mod judgement;
 mod observation;
 mod progress;
@@ -11,6 +12,7 @@ mod takeover;
 mod verdict;
 mod waiting;
 
+pub(crate) use baseline::rollback_count;
 pub use observation::needs_retry;
 pub use progress::stack_deployment;
 pub use start::{DeploymentOptions, start_deployment};

@@ -1,10 +1,11 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
+use crate::history::revision_of;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_health::Reason;
 use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp};
+use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp, access::stack_of, deploy::DependencyCondition};
 
 /// A slot with this many failures is in a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
@@ -12,11 +13,14 @@ const CRASH_LOOP_FAILURES: usize = 3;
 const MONITOR: Duration = Duration::from_secs(5);
 /// A service with at least this restart delay is periodic, as for a nightly backup. Its tasks are meant to exit.
 const PERIOD_MIN: Duration = Duration::from_secs(60);
+/// A program that has run this long is a server, whatever its spec says.
+const SERVER_UPTIME_MIN: Duration = Duration::from_secs(600);
 
-/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have failed for good.
+/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or its tasks have ended for good.
 #[must_use]
 pub fn needs_retry(state: &State, service: &Service) -> bool {
-    service.is_paused() || !Observation::of(state, service, Timestamp::default()).exhausted.is_empty()
+    let observed = Observation::of(state, service, Timestamp::default());
+    service.is_paused() || !observed.exhausted.is_empty() || !observed.stopped.is_empty()
 }
 
 /// The tasks of each slot, oldest first. The node identifies the slot of a global service.
@@ -35,6 +39,8 @@ pub(super) struct Observation<'a> {
     pub(super) unready: Vec<&'a Task>,
     /// The tasks that have failed or lost their node, and that the restart policy does not replace.
     pub(super) exhausted: Vec<&'a Task>,
+    /// The tasks that have exited with 0 for good, and that probably were servers. They count as ready, and a step starts them again.
+    pub(super) stopped: Vec<&'a Task>,
     pub(super) last_failure: Option<&'a Task>,
     /// The time of the last failure in a crash loop.
     pub(super) crashed_at: Option<Timestamp>,
@@ -73,6 +79,7 @@ impl<'a> Observation<'a> {
             started: 0,
             unready: Vec::new(),
             exhausted: Vec::new(),
+            stopped: Vec::new(),
             last_failure: None,
             crashed_at: None,
             running_since: Timestamp::default(),
@@ -80,19 +87,20 @@ impl<'a> Observation<'a> {
         };
         for mut tasks in slots.into_values() {
             tasks.sort_by_key(|task| (task.created_at, task.id));
-            observation.add_slot(&tasks, since);
+            observation.add_slot(state, &tasks, since);
         }
         observation
     }
 
-    fn add_slot(&mut self, tasks: &[&'a Task], since: Timestamp) {
+    fn add_slot(&mut self, state: &State, tasks: &[&'a Task], since: Timestamp) {
         let is_job = self.service.job.is_some();
         let policy = self.service.current.spec.task_template.restart_policy.as_ref();
         let delay = Duration::from_nanos(policy.and_then(|policy| policy.delay).unwrap_or(0).unsigned_abs());
         let is_periodic = !is_job && delay >= PERIOD_MIN;
-        let may_complete = is_job || is_periodic || policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
-        let is_complete = |task: &Task| may_complete && task.status.state == TaskState::Complete;
-        let runs = |task: &Task| !is_job && is_desired(task) && task.status.state == TaskState::Running;
+        let service = self.service;
+        let may_exit = || policy.is_some_and(|policy| policy.condition != RestartCondition::Any) && !must_keep_running(state, service);
+        let is_complete = |task: &Task| task.status.state == TaskState::Complete && (is_job || is_periodic || may_exit());
+        let runs = |task: &Task| !is_job && is_desired(task) && task.is_in_service() && !task.status.has_failed_reload();
         let desired = tasks.iter().filter(|task| is_desired(task)).max_by_key(|task| runs(task));
         let Some(&task) = desired.or(tasks.last().filter(|task| !task.replaced)) else { return };
         let last_run = tasks.iter().copied().rfind(|task| ended_by_itself(task));
@@ -104,6 +112,8 @@ impl<'a> Observation<'a> {
             self.started += 1;
             if runs(task) {
                 self.running_since = self.running_since.max(ready_at);
+            } else if !is_job && !is_periodic && !is_desired(task) && self.was_server(state, task) {
+                self.stopped.push(task);
             }
             if is_complete(task) && !is_periodic || task.failures.is_empty() && task.start_after.is_none() {
                 self.progressed_at = self.progressed_at.max(ready_at);
@@ -123,6 +133,21 @@ impl<'a> Observation<'a> {
         if !has_own_limit && failed().count().max(inherited().count()) >= CRASH_LOOP_FAILURES {
             self.crashed_at = failed().map(|task| task.updated_at).chain(inherited()).chain(self.crashed_at).max();
         }
+    }
+
+    /// No field tells a database from a program that is meant to run once, and that must not run again without a reason.
+    fn was_server(&self, state: &State, task: &Task) -> bool {
+        let container = self.service.current.spec.task_template.container_spec.as_ref();
+        let health_test = container.and_then(|container| container.healthcheck.as_ref()?.test.first());
+        let uptime = task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
+        health_test.is_some_and(|kind| kind != "NONE")
+            || uptime >= SERVER_UPTIME_MIN
+            || uptime > self.monitor() && awaited_conditions(state, self.service).next().is_some()
+    }
+
+    /// Whether a service that is no job counts as ready without a running task.
+    pub(super) fn has_exited(&self) -> bool {
+        self.service.job.is_none() && self.completed > 0 && self.completed == self.ready
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -152,6 +177,22 @@ impl<'a> Observation<'a> {
         let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
         task.map(|task| Reason::of_fault(state, task, task.updated_at).text).filter(|text| !text.is_empty())
     }
+}
+
+/// Whether clients or other services need a running task, so that even an exit with 0 is a failure.
+fn must_keep_running(state: &State, service: &Service) -> bool {
+    let spec = &service.current.spec;
+    spec.endpoint_spec.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
+        || spec.labels.contains_key(swarm_types::ROUTE_LABEL)
+        || awaited_conditions(state, service).any(|condition| condition == DependencyCondition::Healthy)
+}
+
+/// Returns the conditions with which the other services of the stack's newest deployment depend on this one.
+fn awaited_conditions<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = DependencyCondition> {
+    let spec = &service.current.spec;
+    let stack = stack_of(&spec.labels).and_then(|name| state.stacks().named(name));
+    let services = stack.into_iter().flat_map(move |stack| &revision_of(state, stack.deployment.target).services);
+    services.flat_map(|other| &other.depends_on).filter(move |entry| entry.service == spec.name).map(|entry| entry.condition)
 }
 
 /// Whether the agent may run the container of a job's task at this moment.

@@ -1,6 +1,10 @@
 //! Describes a deployment for its clients. The counts come from the tasks, so they cost no write.
 
-use super::{observation::Observation, waiting::DeploymentView};
+use super::{
+    jobs::describe_awaited_run,
+    observation::Observation,
+    waiting::{DeploymentView, is_open},
+};
 use crate::history::{count_of, revision_of, visible_stack};
 use swarm_access::View;
 use swarm_health::Reason;
@@ -19,6 +23,10 @@ pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<
         Some(number) => stack.former_deployments.iter().find(|former| former.number == number)?.clone(),
         None => Deployment { services: describe_services(&view.state, stack), ..summarize(stack) },
     };
+    if !deployment.outcome.is_final() && !stack.deployment.steps.iter().any(|step| is_open(step.phase)) {
+        let notes = [deployment.message].into_iter().chain(describe_awaited_run(&view.state, &stack.deployment));
+        deployment.message = Vec::from_iter(notes.filter(|note| !note.is_empty())).join("; ");
+    }
     view.redact_error(&mut deployment.message);
     deployment.services.iter_mut().for_each(|service| view.redact_error(&mut service.message));
     Some(deployment)
@@ -54,6 +62,9 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                     observed.map(|it| describe_update(state, it)).unwrap_or_default()
                 }
                 ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
+                ServicePhase::Done | ServicePhase::Unchanged if observed.is_some_and(Observation::has_exited) => {
+                    "has exited with code 0, and does not run".to_owned()
+                }
                 _ => step.message.clone(),
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure?.id)),

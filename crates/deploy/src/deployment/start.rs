@@ -1,7 +1,8 @@
 //! Accepts a deployment: records its revision, and replaces the deployment that runs.
 
 use super::{
-    baseline::baseline_of,
+    baseline::{baseline_of, former_count},
+    jobs::cancel_jobs,
     observation::Observation,
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
@@ -62,6 +63,8 @@ pub fn start_deployment(
     let fallback =
         drift.or(history.last_good()).filter(|id| options.rollback == RollbackScope::Stack && *id != target && history.contains(*id));
     let (revisions, mut changes) = history.finish(fallback);
+    let undone = old.iter().filter(|old| options.restores.is_some() && old.deployment.outcome != Outcome::Succeeded);
+    changes.extend(undone.flat_map(|old| cancel_jobs(state, &old.deployment, true)));
     changes.extend(swarm_planner::accept_listed_writers(state, &options.services));
 
     // A client may still wait for a deployment of a removed stack with this name. The log index has passed all numbers of that stack.
@@ -76,7 +79,7 @@ pub fn start_deployment(
         message: String::new(),
         timeout_seconds: if options.timeout_seconds == 0 { TIMEOUT_SECONDS } else { options.timeout_seconds },
         progressed_at: now,
-        steps: options.services.iter().map(|name| new_step(state, name)).collect(),
+        steps: options.services.iter().map(|name| new_step(state, old.as_ref(), name)).collect(),
         failed_steps: Vec::new(),
         prune,
         payload_baseline: current_payload_versions(state, name),
@@ -88,8 +91,15 @@ pub fn start_deployment(
     (number, changes)
 }
 
-pub(super) fn new_step(state: &State, name: &str) -> DeploymentStep {
-    DeploymentStep { name: name.to_owned(), baseline: state.service_named(name).map(|live| baseline_of(live)), ..DeploymentStep::default() }
+/// `earlier` holds the deployment that the step follows.
+pub(super) fn new_step(state: &State, earlier: Option<&Stack>, name: &str) -> DeploymentStep {
+    let live = state.service_named(name);
+    DeploymentStep {
+        name: name.to_owned(),
+        baseline: live.map(|live| baseline_of(live)),
+        former_replicas: earlier.zip(live).and_then(|(stack, live)| former_count(stack, live)),
+        ..DeploymentStep::default()
+    }
 }
 
 /// Judges the services that other clients have deployed.

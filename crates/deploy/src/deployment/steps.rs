@@ -3,17 +3,19 @@
 use super::{
     LeaderTime,
     baseline::{baseline_of, find_other_author, staged_revision_index},
+    jobs::describe_awaited_run,
     judgement::{Judge, stop_job_retries},
     observation::Observation,
     takeover::takes_over,
     verdict::{end_deployment, fail_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
-use crate::history::{count_of, is_deployed, revision_of, with_count};
+use crate::history::{count_of, is_deployed, revision_of, rotate_service, with_count};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
 use swarm_types::{
     JobStatus, PayloadId, Timestamp, Version,
+    canary::CanaryPolicy,
     deploy::{Outcome, PayloadVersions, ServicePhase},
 };
 
@@ -62,8 +64,7 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
     let deployment = stack.deployment.clone();
     if let Some(message) = describe_interference(&state, &deployment) {
         stack.deployment.fallback = None;
-        fail_deployment(&state, stack, message, time.now);
-        return Ok(());
+        return writer.add(Vec::new(), fail_deployment(&state, stack, message, time.now));
     }
     if deployment.progressed_at > time.now.after(CLOCK_SKEW_MAX) {
         stack.deployment.progressed_at = time.now;
@@ -80,8 +81,10 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
     let is_finished = !deployment.steps.iter().any(|step| is_open(step.phase));
     let is_due = |step: &DeploymentStep| !has_begun(step) && view.describe_wait(step).is_none();
     // A rollback lets the other services finish, because nothing follows its failure.
-    if let Some(step) = failed.find(|step| !view.graph.is_optional(&step.name)).filter(|_| is_finished || !deployment.is_rollback) {
-        fail_deployment(&state, stack, describe_failure(step), time.now);
+    if let Some(step) = failed.find(|step| !may_fail(&state, view, &deployment, step)).filter(|_| is_finished || !deployment.is_rollback) {
+        writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
+    } else if is_finished && describe_awaited_run(&state, &deployment).is_some() {
+        return Ok(());
     } else if is_finished && view.running_migrations.is_empty() {
         complete_stack(writer, &deployment)?;
         end_deployment(stack, if deployment.outcome == Outcome::RollingBack { Outcome::RolledBack } else { Outcome::Succeeded }, time.now);
@@ -98,9 +101,15 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
         }
         let cause = stack.deployment.steps.iter().find(|step| has_failed(step.phase)).map(describe_failure);
         let cause = cause.or_else(|| deployment.steps.iter().find_map(|step| Some(format!("{} {}", step.name, view.describe_wait(step)?))));
-        fail_deployment(&state, stack, format!("{message}: {}", cause.unwrap_or_default()), time.now);
+        writer.add(Vec::new(), fail_deployment(&state, stack, format!("{message}: {}", cause.unwrap_or_default()), time.now))?;
     }
     Ok(())
+}
+
+/// A revision with a rejected canary must not succeed, because a rollback could then return to it.
+fn may_fail(state: &State, view: &DeploymentView<'_>, deployment: &StackDeployment, step: &DeploymentStep) -> bool {
+    let has_canary = || revision_of(state, deployment.target).service(&step.name).is_some_and(|it| CanaryPolicy::of(&it.spec).count > 0);
+    view.graph.is_optional(&step.name) && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
 
 /// Describes a change of another client that the deployment would undo, or would report as its own success.
@@ -152,6 +161,7 @@ fn begin_steps<W: StackWriter>(
         let mut changes = plan_retry(&after, service, now);
         step.phase = ServicePhase::Updating;
         step.started_at = now;
+        step.former_replicas = old.filter(|_| !deployment.is_rollback).and_then(|old| overwritten_count(step, old, service));
         step.baseline = Some(baseline_of(service));
         step.owns_update = is_written || service.update.is_none() && !changes.is_empty();
         if deployment.is_rollback && is_written && old.is_some() {
@@ -172,13 +182,26 @@ fn begin_steps<W: StackWriter>(
     Ok(())
 }
 
+fn overwritten_count(step: &DeploymentStep, old: &Service, new: &Service) -> Option<u64> {
+    let count = count_of(&old.current.spec).filter(|count| Some(*count) != count_of(&new.current.spec));
+    step.former_replicas.filter(|_| !was_scaled(step, old)).or(count)
+}
+
+/// Whether a client has set the count during the deployment.
+fn was_scaled(step: &DeploymentStep, live: &Service) -> bool {
+    step.baseline.is_some_and(|baseline| baseline.replicas != baseline_of(live).replicas)
+}
+
 /// Returns `None` if the service is as the revision has it. A count that a client has set during the deployment stays.
 fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep) -> Option<RevisionService> {
-    let mut desired = revision_of(state, deployment.target).service(&step.name)?.clone();
+    let recorded = revision_of(state, deployment.target).service(&step.name)?;
+    let mut desired = if deployment.is_rollback { rotate_service(state, recorded) } else { recorded.clone() };
     let Some(live) = state.service_named(&step.name) else { return Some(desired) };
     let count = count_of(&live.current.spec);
-    if deployment.is_rollback || step.baseline.is_some_and(|baseline| baseline.replicas != baseline_of(live).replicas) {
+    if was_scaled(step, live) {
         desired.spec = with_count(&desired.spec, count);
+    } else if deployment.outcome == Outcome::RollingBack {
+        desired.spec = with_count(&desired.spec, step.former_replicas.or(count));
     } else if let Some(kept) = swarm_planner::autoscaled_count(&desired.spec, Some(live)) {
         desired.spec = with_count(&desired.spec, Some(kept));
     }
@@ -188,13 +211,17 @@ fn plan_write(state: &State, deployment: &StackDeployment, step: &DeploymentStep
     (!is_unchanged || live.job.is_some() && super::needs_retry(state, live)).then_some(desired)
 }
 
-/// Runs a failed job again, or frees the slots of a service that have used up their restarts.
+/// Runs a failed job again, or frees the slots of a service whose tasks have ended for good.
 fn plan_retry(state: &State, service: &Service, now: Timestamp) -> Vec<Change> {
-    let exhausted = Observation::of(state, service, now).exhausted;
+    let Observation { mut exhausted, stopped, .. } = Observation::of(state, service, now);
+    exhausted.extend(stopped);
     match service.job.filter(|_| !exhausted.is_empty()) {
         Some(job) => {
             let job = Some(JobStatus { job_iteration: Version { index: job.job_iteration.index + 1 }, last_execution: now });
             vec![Change::update(Object::Service(Arc::new(Service { job, spec_version: Version::default(), ..service.clone() })))]
+        }
+        None if service.is_cancelled() => {
+            vec![Change::update(Object::Service(Arc::new(Service { cancelled_iteration: None, ..service.clone() })))]
         }
         None => exhausted.into_iter().map(|task| Change::update(Object::Task(Arc::new(Task { replaced: true, ..task.clone() })))).collect(),
     }

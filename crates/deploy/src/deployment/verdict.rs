@@ -2,13 +2,14 @@
 
 use super::{
     baseline::{baseline_of, find_other_author},
+    jobs::cancel_jobs,
     start::new_step,
     takeover::takes_over,
     waiting::{has_begun, has_failed},
 };
 use crate::history::{revision_of, stack_services};
 use std::time::Duration;
-use swarm_state::{Stack, State};
+use swarm_state::{Change, Stack, State};
 use swarm_types::{
     StackRevisionId, Timestamp,
     deploy::{Outcome, ServicePhase},
@@ -27,9 +28,11 @@ pub fn orphan_deadline(state: &State, stack: &Stack) -> Option<Timestamp> {
     (deployment.outcome.is_final() && stack_services(state, &stack.name).next().is_none()).then_some(deadline)
 }
 
-/// Ends the deployment, unless it has a revision to return to.
-pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now: Timestamp) {
+/// Ends the deployment, unless it has a revision to return to. Returns the changes of its jobs.
+#[must_use]
+pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now: Timestamp) -> Vec<Change> {
     let deployment = &mut stack.deployment;
+    let changes = cancel_jobs(state, deployment, deployment.fallback.is_some());
     truncate_status_text(&mut reason);
     deployment.message = match deployment.outcome {
         Outcome::RollingBack => format!("{}; the rollback failed too: {reason}", deployment.message),
@@ -39,10 +42,12 @@ pub fn fail_deployment(state: &State, stack: &mut Stack, mut reason: String, now
         Some(fallback) => begin_rollback(state, stack, fallback, now),
         None => end_deployment(stack, Outcome::Failed, now),
     }
+    changes
 }
 
 /// Takes back the services of the deployment, except jobs without a schedule and those that another client has changed.
 fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, now: Timestamp) {
+    let failed = stack.clone();
     let deployment = &mut stack.deployment;
     deployment.target = fallback;
     deployment.is_rollback = true;
@@ -55,7 +60,9 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
                 .filter(|live| !swarm_planner::runs_on_update(live) && find_other_author(state, live, baseline).is_none())
         });
         match own {
-            Some(_) if revision_of(state, fallback).service(&step.name).is_some() => deployment.steps.push(new_step(state, &step.name)),
+            Some(_) if revision_of(state, fallback).service(&step.name).is_some() => {
+                deployment.steps.push(new_step(state, Some(&failed), &step.name))
+            }
             Some(added) => drop(deployment.prune.insert(step.name.clone(), baseline_of(added))),
             None => {}
         }
@@ -66,7 +73,7 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
         let holders = stack_services(state, &stack.name).map(|live| &live.current.spec).filter(|live| takes_over(state, removed, live));
         let added = Vec::from_iter(holders.filter(|live| revision_of(state, fallback).service(&live.name).is_none()));
         if (pruned.contains_key(&removed.name) || !added.is_empty()) && added.iter().all(|live| deployment.prune.contains_key(&live.name)) {
-            deployment.steps.push(new_step(state, &removed.name));
+            deployment.steps.push(new_step(state, None, &removed.name));
         }
     }
     set_outcome(stack, Outcome::RollingBack, now);

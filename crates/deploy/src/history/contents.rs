@@ -3,9 +3,9 @@
 use super::stack_services;
 use crate::with_network_names;
 use std::sync::Arc;
-use swarm_planner::canonical_spec;
+use swarm_planner::{canonical_spec, restored_versions, rotated_version};
 use swarm_state::{Key, RevisionService, StackRevision, State, StoredSpec};
-use swarm_types::{IdSource, PayloadId, ServiceSpec, StackRevisionId, Version, deploy::PayloadVersions};
+use swarm_types::{IdSource, PayloadId, ServiceSpec, StackRevisionId, Version, access::stack_of, deploy::PayloadVersions};
 
 /// Returns the stack as the state has it, without an order and a source.
 pub fn capture_revision(state: &State, stack: &str, ids: &mut dyn IdSource) -> StackRevision {
@@ -24,6 +24,25 @@ pub(crate) fn without_canaries(state: &State, mut revision: StackRevision, deplo
         }
     }
     revision
+}
+
+/// Returns the revision as a rollback restores it, with the rotations since then.
+pub(super) fn with_rotations(state: &State, revision: &StackRevision) -> StackRevision {
+    let mut revision =
+        StackRevision { services: revision.services.iter().map(|it| rotate_service(state, it)).collect(), ..revision.clone() };
+    for (id, number) in &mut revision.payload_versions {
+        *number = PayloadId::parse(id).ok().and_then(|id| rotated_version(state, id, *number)).unwrap_or(*number);
+    }
+    revision
+}
+
+/// The stack does not define the data of an external secret or config, so each new version of one counts as a rotation.
+pub(crate) fn rotate_service(state: &State, service: &RevisionService) -> RevisionService {
+    let replace = |id, number| match state.payload(id) {
+        Some(payload) if stack_of(&payload.labels) != stack_of(&service.spec.labels) => Some(state.current_payload_version(id)),
+        _ => rotated_version(state, id, number),
+    };
+    RevisionService { payload_versions: restored_versions(state, &service.spec, &service.payload_versions, replace), ..service.clone() }
 }
 
 /// A forced restart is no part of a revision.

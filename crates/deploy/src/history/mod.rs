@@ -5,7 +5,7 @@ mod queries;
 mod recording;
 
 pub use contents::{capture_revision, is_deployed};
-pub(crate) use contents::{count_of, current_payload_versions, with_count, without_canaries};
+pub(crate) use contents::{count_of, current_payload_versions, rotate_service, with_count, without_canaries};
 pub use queries::{RevisionError, diff_payloads, diff_revisions, plan_rollback, repository_of, stack_history, stack_source};
 pub(crate) use recording::History;
 

@@ -2,10 +2,13 @@
 
 use super::{
     History,
-    contents::{changed_payloads, changed_services, count_of, current_payload_versions, is_same_revision, with_count},
+    contents::{
+        capture_service, changed_payloads, changed_services, count_of, current_payload_versions, is_same_revision, is_same_service,
+        with_count, with_rotations,
+    },
     revision_of, stack_services, visible_stack,
 };
-use crate::{diff_services, order::is_job};
+use crate::{deployment::rollback_count, diff_services, order::is_job, service_history::is_rejected_canary};
 use swarm_access::View;
 use swarm_state::{RevisionEntry, RevisionService, Stack, StackRevision, State};
 use swarm_types::{
@@ -32,6 +35,8 @@ pub enum RevisionError {
     Newest { service: String, number: u64 },
     #[error("service {0} is a job, and a rollback runs no old job; use `swarm service update` to run it with other settings")]
     Job(String),
+    #[error("revision {number} cannot be restored, because the canary of service {service} was not accepted; deploy it again instead")]
+    RejectedCanary { number: u64, service: String },
 }
 
 /// Returns the revisions, newest first.
@@ -82,8 +87,8 @@ pub fn diff_payloads(state: &State, old: &StackRevision, new: &StackRevision) ->
     changed_payloads(old, new).filter_map(describe).collect()
 }
 
-/// Returns the number of the revision that a rollback restores, and that revision with the current counts and without the jobs that
-/// would run again.
+/// Returns the number of the revision that a rollback restores, and that revision with the counts and the rotations that stay, and without
+/// the jobs that would run again.
 pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, StackRevision), RevisionError> {
     let state = &view.state;
     let stack = require_stack(view, name)?;
@@ -92,40 +97,49 @@ pub fn plan_rollback(view: &View, name: &str, to: Option<u64>) -> Result<(u64, S
         None => find_earlier_success(state, stack).ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
     };
     let number = entry.api.number;
-    let mut revision = StackRevision::clone(revision_of(state, entry.id));
+    let mut revision = with_rotations(state, revision_of(state, entry.id));
+    let mut unproven = revision_of(state, entry.id).services.iter().filter(|_| entry.api.outcome != Outcome::Succeeded);
+    if let Some(rejected) = unproven.find(|service| has_rejected_canary(state, service)) {
+        return Err(RevisionError::RejectedCanary { number, service: rejected.spec.name.clone() });
+    }
     let has_schedule = |name: &str| state.service_named(name).is_some_and(|live| swarm_types::schedule::is_scheduled(&live.current.spec));
     revision.services.retain(|service| !is_job(&service.spec) || has_schedule(&service.spec.name));
     for RevisionService { spec, payload_versions, registry_auth, .. } in &mut revision.services {
         if spec.task_template.payloads(payload_versions).any(|id| state.payload_data(id.payload, id.number).is_none()) {
             return Err(RevisionError::PayloadRemoved { number, service: spec.name.clone() });
         }
-        let Some(live) = state.service_named(&spec.name).map(|live| &live.current) else { continue };
-        *spec = with_count(spec, count_of(&live.spec));
+        let Some(live) = state.service_named(&spec.name) else { continue };
+        *spec = with_count(spec, rollback_count(state, stack, live, count_of(spec)));
+        let live = &live.current;
         // The old credentials may have expired. `None` keeps the current ones.
         registry_auth.take_if(|_| live.registry_auth.is_some() && repository_of(&live.spec) == repository_of(spec));
     }
     Ok((number, revision))
 }
 
+fn has_rejected_canary(state: &State, service: &RevisionService) -> bool {
+    let live = state.service_named(&service.spec.name);
+    live.is_some_and(|live| is_rejected_canary(state, live, |stored| is_same_service(&capture_service(state, stored), service)))
+}
+
 /// After a failure or a change by another client, this is the last good revision. Otherwise it is the last good one with other specs.
 fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
     let newest = stack.revisions.last()?;
+    let restorable = |entry: &RevisionEntry| without_jobs(with_rotations(state, revision_of(state, entry.id)));
     // A pinned or busy service has not followed a new version, so the services show no drift.
-    let recorded = &revision_of(state, newest.id).payload_versions;
+    let recorded = restorable(newest).payload_versions;
     let has_new_data =
         current_payload_versions(state, &stack.name).iter().any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
     let is_live = newest.api.outcome == Outcome::Succeeded
         && !has_new_data
         && stack_services(state, &stack.name).all(|service| service.canary.is_none())
         && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
-    let live = is_live.then(|| without_jobs(revision_of(state, newest.id)));
-    let differs =
-        |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &without_jobs(revision_of(state, entry.id))));
+    let live = is_live.then(|| restorable(newest));
+    let differs = |entry: &RevisionEntry| live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)));
     stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded && differs(entry))
 }
 
-fn without_jobs(revision: &StackRevision) -> StackRevision {
-    let mut revision = revision.clone();
+fn without_jobs(mut revision: StackRevision) -> StackRevision {
     revision.services.retain(|service| !is_job(&service.spec));
     revision
 }

@@ -1,7 +1,7 @@
 //! Adds revisions to the history of a stack, and drops old ones.
 
 use super::{
-    contents::{capture_revision, capture_service, changed_services, is_same_revision, is_same_service, without_canaries},
+    contents::{capture_revision, capture_service, changed_services, is_same_revision, is_same_service, rotate_service, without_canaries},
     revision_of, stack_services,
 };
 use std::sync::Arc;
@@ -38,14 +38,16 @@ impl<'a> History<'a> {
         self.revisions.iter().any(|(entry, _)| entry.id == id)
     }
 
-    /// Whether other clients have changed the services. A canary, and the mix of revisions after a failed deployment, are no drift.
+    /// Whether other clients have changed the services. A canary, a rotation, and the mix of revisions after a failed
+    /// deployment are no drift.
     pub(super) fn has_drift(&self) -> bool {
         let last_good = self.last_good();
         let recent =
             || self.revisions.iter().map(|(_, revision)| revision).skip_while(|revision| last_good.is_some_and(|id| id != revision.id));
         let is_recorded = |live: &Service| {
             let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
-            recent().filter_map(|revision| revision.service(&live.spec.name)).any(|recorded| is_same_service(recorded, &live))
+            let mut recorded = recent().filter_map(|revision| revision.service(&live.spec.name));
+            recorded.any(|recorded| is_same_service(recorded, &live) || is_same_service(&rotate_service(self.state, recorded), &live))
         };
         let is_removed = |name: &str| self.state.service_named(name).is_none() && recent().all(|revision| revision.service(name).is_some());
         let mut deployed = recent().take(last_good.iter().len()).flat_map(|revision| &revision.services);

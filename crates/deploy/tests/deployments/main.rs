@@ -4,5 +4,6 @@ mod canary;
 mod elections;
 mod history;
 mod order;
+mod rollbacks;
 mod verdicts;
 mod world;

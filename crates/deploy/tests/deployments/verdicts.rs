@@ -1,5 +1,8 @@
 use crate::world::World;
-use swarm_types::deploy::{RollbackScope::*, ServicePhase};
+use swarm_types::{
+    NodeState, TaskState,
+    deploy::{RollbackScope::*, ServicePhase},
+};
 
 #[test]
 fn an_unchanged_stack_succeeds_at_once_and_then_writes_nothing() {
@@ -88,4 +91,77 @@ fn the_client_of_a_removed_stack_does_not_get_the_verdict_of_its_successor() {
     world.remove_stack();
     assert_eq!(world.deploy("web=1"), "succeeded");
     assert!(swarm_deploy::stack_deployment(&world.view(), "shop", Some(number)).is_none());
+}
+
+#[test]
+fn the_same_file_starts_a_server_that_has_exited_with_0() {
+    for (file, uptime) in [
+        ("db=1 on-failure; web=1 healthy:db", 0),
+        ("db=1 once port", 0),
+        ("db=1 on-failure; web=1 started:db", 10),
+        ("db=1 on-failure", 600),
+    ] {
+        let mut world = World::deployed(file);
+        world.run_for(uptime);
+        world.report("db", TaskState::Complete, "");
+        world.run_for(10);
+        assert!(world.running("db").is_empty(), "{file}");
+        assert_eq!((&*world.deploy(file), world.running("db")), ("succeeded", vec!["1"]), "{file}");
+    }
+}
+
+#[test]
+fn an_exit_with_0_is_a_success_only_for_a_program_that_need_not_run() {
+    assert!(
+        World::new().deploy("db=brief on-failure; web=1 healthy:db").starts_with("failed service db: the container exited with code 0")
+    );
+    let file = "seed=brief on-failure; web=1 started:seed";
+    let mut world = World::deployed(file);
+    assert_eq!((&*world.deploy(file), world.seconds), ("succeeded", 0));
+    assert_eq!(world.deployment().services[0].message, "has exited with code 0, and does not run");
+}
+
+#[test]
+fn the_verdict_checks_a_finished_step_again() {
+    let mut world = World::deployed("db=1; web=1");
+    world.start("db=1; web=2 healthy:db", Service);
+    world.run_until(|world| world.running("web") == ["2"]);
+    world.run_for(3);
+    world.report("db", TaskState::Failed, "exit 1");
+    assert_eq!((&*world.finish(), world.running("db")), ("succeeded", vec!["1"]));
+}
+
+#[test]
+fn a_reload_is_monitored() {
+    let mut reloading = World::new();
+    reloading.is_cured = true;
+    assert_eq!(reloading.deploy("web=bad x3"), "succeeded");
+    reloading.run_for(60);
+    reloading.start("web=bad x3 reloads", Service);
+    assert!(!reloading.is_finished());
+    assert_eq!(reloading.clone().finish(), "succeeded");
+    let mut world = reloading.clone();
+    world.is_cured = false;
+    assert_eq!(world.finish(), "failed service web: exit 1");
+    reloading.report("web", TaskState::Running, "reload failed: no such secret");
+    assert_eq!(reloading.finish(), "failed service web: reload failed: no such secret");
+}
+
+#[test]
+fn a_migration_outlasts_a_short_absence_of_its_node() {
+    for mode in ["job once", "job once global-job"] {
+        let mut away = World::new();
+        away.start(&format!("migrate=slow {mode}; web=1 completed:migrate"), Service);
+        away.run_until(|world| !world.running("migrate").is_empty());
+        let tasks = away.state.task_count();
+        away.edit_nodes(|node| node.status.state = NodeState::Down);
+        away.run_for(5);
+        away.edit_nodes(|node| node.status.state = NodeState::Ready);
+        assert_eq!((&*away.finish(), away.job_tasks.len()), ("succeeded", tasks), "{mode}");
+    }
+    let mut lost = World::new();
+    lost.start("migrate=stuck job once; web=1 completed:migrate", Service);
+    lost.run_for(5);
+    lost.edit_nodes(|node| node.status.state = NodeState::Down);
+    assert!(lost.finish().starts_with("failed service migrate") && lost.seconds < 130, "{}", lost.finish());
 }

@@ -43,12 +43,19 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
         let mut depends_on = Vec::new();
         for word in words {
             let (key, service) = word.split_once(':').unwrap_or((word, ""));
-            let mut depend =
-                |condition| depends_on.push(Dependency { service: service.to_owned(), condition, optional: key == "optional" });
+            let mut depend = |condition| {
+                depends_on.push(Dependency { service: service.to_owned(), condition, optional: ["optional", "wanted"].contains(&key) })
+            };
             match key {
                 "job" => spec["Mode"] = json!({"ReplicatedJob": {}}),
+                "global-job" => spec["Mode"] = json!({"GlobalJob": {}}),
                 "global" => spec["Mode"] = json!({"Global": {}}),
                 "x3" => spec["Mode"]["Replicated"]["Replicas"] = json!(3),
+                "x0" => spec["Mode"]["Replicated"]["Replicas"] = json!(0),
+                "on-failure" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "on-failure"}),
+                "nowhere" => spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.labels.ready==yes"]}),
+                "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
+                "minutely" => spec["Labels"]["swarm.schedule"] = json!("* * * * *"),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
                 "hourly" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "any", "Delay": 3_600_000_000_000_i64}),
                 "reverts" => spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"}),
@@ -63,7 +70,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 }
                 "port" => spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]}),
                 "beside" => spec["Labels"]["swarm.sidecar-of"] = json!(service),
-                "started" => depend(DependencyCondition::Started),
+                "started" | "wanted" => depend(DependencyCondition::Started),
                 "healthy" => depend(DependencyCondition::Healthy),
                 "completed" | "optional" => depend(DependencyCondition::CompletedSuccessfully),
                 _ => panic!("unknown word {word}"),
@@ -146,6 +153,38 @@ impl World {
         self.advance();
     }
 
+    /// Accepts the rollback to the default revision. The jobs stay.
+    pub(crate) fn roll_back(&mut self) {
+        let (number, mut revision) = plan_rollback(&self.view(), "shop", None).expect("a good revision");
+        let services = revision.services.iter().map(|service| service.spec.name.clone()).collect();
+        let live = capture_revision(&self.state, "shop", &mut self.ids);
+        let is_job =
+            |service: &RevisionService| swarm_planner::runs_on_update(self.state.service_named(&service.spec.name).expect("it is live"));
+        revision.services.extend(live.services.into_iter().filter(is_job));
+        revision.services.sort_by_key(|service| service.spec.name.clone());
+        revision.id = live.id;
+        let options = DeploymentOptions { services, restores: Some(number), ..DeploymentOptions::default() };
+        let (_, changes) = start_deployment(&self.state, "shop", revision, options, self.time.now, &mut self.ids);
+        self.apply(Actor::Operator, changes);
+        self.advance();
+    }
+
+    /// Reports a status for each running task of a service.
+    pub(crate) fn report(&mut self, name: &str, state: TaskState, err: &str) {
+        let before = self.state.clone();
+        let tasks = before.tasks_of_service(before.service_named(name).expect("the service exists").id);
+        for task in tasks.filter(|task| task.status.state == TaskState::Running) {
+            let reports = [(task.id, TaskStatus { state, err: err.to_owned(), ..task.status.clone() })];
+            self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
+        }
+    }
+
+    pub(crate) fn edit_nodes(&mut self, edit: impl Fn(&mut swarm_types::Node)) {
+        let mut nodes = Vec::from_iter(self.state.nodes().map(|node| swarm_state::Node { state_since: self.time.now, ..(**node).clone() }));
+        nodes.iter_mut().for_each(|node| edit(&mut node.api));
+        self.apply(Actor::Operator, nodes.into_iter().map(|node| Change::update(Object::Node(Arc::new(node)))).collect());
+    }
+
     pub(crate) fn deploy(&mut self, file: &str) -> String {
         self.start(file, RollbackScope::Service);
         self.finish()
@@ -198,7 +237,7 @@ impl World {
             self.job_tasks.extend(task.job_iteration.filter(|_| task.status.state == TaskState::Running).map(|_| task.id));
             let state = self.next_state(task).max(task.status.state);
             let container_status = (state >= TaskState::Starting).then(|| ContainerStatus { pid: 1, ..ContainerStatus::default() });
-            let err = if state == TaskState::Failed { "exit 1".to_owned() } else { String::new() };
+            let err = if state == TaskState::Failed { "exit 1".to_owned() } else { task.status.err.clone() };
             let reports = [(task.id, TaskStatus { state, container_status, err, ..task.status.clone() })];
             self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
         }

@@ -22,7 +22,7 @@ use swarm_deploy::{
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
-    PayloadId,
+    PayloadId, ServiceSpec,
     deploy::{DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan},
 };
 use tokio::sync::MutexGuard;
@@ -84,7 +84,8 @@ fn admit_rollback(context: &Context, view: &View, request: &ApiRequest) -> ApiRe
     let (number, restored) = plan_rollback(view, name, parse_number(request, "to")?)?;
     let mut staging = Staging::new(context, view, name);
     // An admin may have added a service that the client could not deploy.
-    let changed: Vec<_> = restored.services.iter().filter(|service| !is_deployed(state, service)).cloned().collect();
+    let is_scaled = |spec: &ServiceSpec| state.service_named(&spec.name).is_some_and(|live| live.current.spec.mode != spec.mode);
+    let changed: Vec<_> = restored.services.iter().filter(|it| !is_deployed(state, it) || is_scaled(&it.spec)).cloned().collect();
     StackWriter::put_services(&mut staging, &changed, None)?;
     let mut revision = capture_revision(staging.state(), name, &mut rand::random::<[u8; 16]>);
     let mut changes = diff_payloads(state, &revision, &restored);

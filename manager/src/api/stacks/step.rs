@@ -50,8 +50,9 @@ pub(crate) async fn advance_stack(context: &Context, name: &str, time: LeaderTim
     };
     // The rounds before the refusal may have changed the stack, for example into a rollback.
     let mut failed = Stack::clone(writer.0.state().stacks().named(name).unwrap_or(stack));
-    fail_deployment(state, &mut failed, refusal.to_string(), time.now);
-    writer.0.add(Vec::new(), vec![Change::update(Object::Stack(Arc::new(failed)))]).map_err(StepError::Commit)?;
+    let mut changes = fail_deployment(writer.0.state(), &mut failed, refusal.to_string(), time.now);
+    changes.push(Change::update(Object::Stack(Arc::new(failed))));
+    writer.0.add(Vec::new(), changes).map_err(StepError::Commit)?;
     commit_progress(context, writer.0.finish(())).await
 }
 

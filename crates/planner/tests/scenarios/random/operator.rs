@@ -80,8 +80,9 @@ impl Operator<'_> {
         let time = LeaderTime { now: self.0.now, leader_since: self.0.leader_since };
         if let Err(refusal) = advance_deployment(self, STACK, time) {
             let mut failed = Stack::clone(self.0.state.stacks().named(STACK).expect("the stack has a deployment"));
-            fail_deployment(&self.0.state, &mut failed, refusal.to_string(), time.now);
-            self.0.commit(Actor::Planner, vec![Change::update(Object::Stack(Arc::new(failed)))]);
+            let mut changes = fail_deployment(&self.0.state, &mut failed, refusal.to_string(), time.now);
+            changes.push(Change::update(Object::Stack(Arc::new(failed))));
+            self.0.commit(Actor::Planner, changes);
         }
     }
 }

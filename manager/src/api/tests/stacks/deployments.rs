@@ -159,6 +159,62 @@ async fn a_rollback_takes_back_only_a_secret_that_no_service_has_followed_yet() 
     assert_eq!(live(&world), "web:2/1 key/1");
 }
 
+/// Does what `swarm secret update` does, and lets the services follow.
+async fn rotate_key(world: &World) {
+    let stored = allowed(world.get("/secrets/shop_key").await);
+    let path = format!("/secrets/shop_key/update?follow=true&version={}", stored["Version"]["Index"]);
+    allowed(world.post(&path, &with(stored["Spec"].clone(), "/Data", json!("Q0NDQw=="))).await);
+    for batch in swarm_planner::plan_payloads(&world.store.state(), crate::now(), &mut rand::random::<[u8; 16]>).batches {
+        world.store.propose(batch).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_returns_to_the_previous_deployment_and_keeps_a_rotation() {
+    for (is_external, rotates_first) in [(true, false), (true, true), (false, false), (false, true)] {
+        let (world, _) = shop().await;
+        let admin = Client::admin(&world);
+        let labels = if is_external { json!({}) } else { json!({STACK_LABEL: "shop"}) };
+        allowed(admin.post("/secrets/create", &with(named("shop_key"), "/Labels", labels)).await);
+        let file = |image| json!({"Stack": {"Services": [idle("shop_web", image)]}});
+        succeed(&world, &admin, DEPLOY, &file("web:1")).await;
+        if rotates_first {
+            rotate_key(&world).await;
+        }
+        succeed(&world, &admin, DEPLOY, &file("web:2")).await;
+        rotate_key(&world).await;
+        assert_eq!(live(&world), "web:2/2 key/2");
+        succeed(&world, &admin, ROLLBACK, &Value::Null).await;
+        assert_eq!(live(&world), "web:1/2 key/2");
+        succeed(&world, &admin, DEPLOY, &file("web:3")).await;
+        allowed(admin.post("/swarm/services/shop_web/rollback?to=1", &Value::Null).await);
+        assert_eq!(live(&world), "web:1/2 key/2");
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_canary_keeps_a_rotation_from_no_other_service() {
+    let (world, deployer) = shop().await;
+    let with_canary = |image| {
+        let web = with(with(idle("shop_web", image), "/Spec/Labels/swarm.canary", json!("1")), "/Spec/Mode/Replicated/Replicas", json!(1));
+        let later = with(idle("shop_later", "later"), "/DependsOn", json!([{"Service": "shop_web", "Condition": "service_healthy"}]));
+        with(file("AAAA", &[web, later, idle("shop_other", "other")]), "/Rollback", json!("stack"))
+    };
+    allowed(deployer.post(DEPLOY, &with_canary("web:1")).await);
+    world.task(1, stored(&world, "shop_web").id, 1, Some(2)).await;
+    settle(&world).await;
+    allowed(deployer.post(DEPLOY, &with_canary("web:2")).await);
+    settle(&world).await;
+    rotate_key(&world).await;
+    assert_eq!(settle(&world).await["Outcome"], "deploying");
+    assert_eq!(live(&world), "later:latest/2 other:latest/2 web:2/1 key/2");
+    // The rejection takes the stack back.
+    allowed(deployer.update("shop_web", "rollback=previous", |spec| spec).await);
+    assert_eq!(settle(&world).await["Outcome"], "rolled back");
+    assert_eq!(live(&world), "later:latest/2 other:latest/2 web:1/1 key/2");
+    assert_eq!(stored(&world, "shop_web").previous, None);
+}
+
 #[tokio::test]
 async fn a_canary_holds_the_deployment_and_a_rollback_starts_none() {
     let (world, deployer) = shop().await;

@@ -1,0 +1,32 @@
+//! Decides what the end of a deployment means for the jobs that have not finished.
+
+use super::{baseline::find_other_author, observation::Observation};
+use crate::{history::revision_of, order::awaits_completion};
+use std::sync::Arc;
+use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State};
+use swarm_types::{Timestamp, deploy::ServicePhase};
+
+/// Keeps the jobs of an unsuccessful deployment from starting later. Without a rollback this concerns only the migrations.
+pub(super) fn cancel_jobs(state: &State, deployment: &StackDeployment, is_rollback: bool) -> Vec<Change> {
+    let dependencies = || revision_of(state, deployment.target).services.iter().flat_map(|service| &service.depends_on);
+    let is_migration = |name: &str| dependencies().any(|dependency| dependency.service == name && awaits_completion(dependency));
+    let cancel = |step: &DeploymentStep| {
+        let baseline = step.baseline.filter(|_| !matches!(step.phase, ServicePhase::Done | ServicePhase::Unchanged))?;
+        let service = state.service(baseline.id).filter(|service| service.schedule.is_none() && !service.is_cancelled())?;
+        let cancelled_iteration = Some(service.job?.job_iteration);
+        let is_due = (is_rollback || is_migration(&step.name))
+            && find_other_author(state, service, baseline).is_none()
+            && !Observation::of(state, service, Timestamp::default()).is_ready();
+        is_due.then(|| Change::update(Object::Service(Arc::new(Service { cancelled_iteration, ..Service::clone(service) }))))
+    };
+    deployment.steps.iter().filter_map(cancel).collect()
+}
+
+/// Says which run of a scheduled job delays the prune. A run that has started since the last step does not, so that the wait ends.
+pub(super) fn describe_awaited_run(state: &State, deployment: &StackDeployment) -> Option<String> {
+    deployment.prune.iter().find_map(|(name, baseline)| {
+        let schedule = state.service(baseline.id)?.schedule.as_ref()?;
+        let is_awaited = |number: &&u64| schedule.run(**number).is_some_and(|run| run.started_at <= deployment.progressed_at);
+        Some(format!("waits for run {} of {name} to end", schedule.active.keys().find(is_awaited)?))
+    })
+}

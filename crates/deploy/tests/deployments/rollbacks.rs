@@ -1,0 +1,94 @@
+use crate::world::World;
+use swarm_deploy::{RevisionError, plan_rollback, restored_spec};
+use swarm_types::{
+    TaskState,
+    deploy::RollbackScope::{Service, Stack},
+};
+
+#[test]
+fn a_rollback_undoes_the_count_of_a_failed_file() {
+    let mut scaled = World::deployed("web=1; worker=1");
+    scaled.update("web=1 x3");
+    let mut world = scaled.clone();
+    world.start("web=1 x0; worker=bad", Stack);
+    assert!(world.finish().starts_with("rolled back"));
+    assert_eq!(world.running("web").len(), 3);
+    for file in ["web=1 x0; worker=bad", "web=2 x0; worker=unhealthy"] {
+        assert!(scaled.deploy(file).starts_with("failed"));
+    }
+    scaled.roll_back();
+    assert_eq!((&*scaled.finish(), scaled.running("web")), ("succeeded", vec!["1"; 3]));
+}
+
+#[test]
+fn a_rollback_starts_what_the_file_has_stopped_and_keeps_the_count_of_a_client() {
+    for (file, by_hand, expected) in [("web=2 x0", "web=2 x0", 1), ("web=2", "web=2 x0", 0), ("web=2 x0", "web=2 x3", 3)] {
+        let mut world = World::deployed("web=1");
+        assert_eq!(world.deploy(file), "succeeded");
+        world.update(by_hand);
+        world.run_for(5);
+        world.roll_back();
+        assert_eq!((&*world.finish(), world.running("web").len()), ("succeeded", expected), "{file}, {by_hand}");
+    }
+}
+
+#[test]
+fn a_waiting_migration_does_not_run_after_its_deployment() {
+    let file = "migrate=2 job nowhere; web=2 completed:migrate";
+    let mut by_hand = World::deployed("web=1");
+    let mut automatic = by_hand.clone();
+    by_hand.start(file, Service);
+    by_hand.run_for(5);
+    by_hand.roll_back();
+    automatic.start("other=bad job once; migrate=2 job nowhere; web=2 completed:migrate completed:other", Stack);
+    for mut world in [by_hand, automatic] {
+        world.finish();
+        let runs = world.job_tasks.len();
+        world.edit_nodes(|node| drop(node.spec.labels.insert("ready".into(), "yes".into())));
+        world.run_for(30);
+        assert_eq!((world.job_tasks.len(), world.running("web")), (runs, vec!["1"]));
+        assert_eq!((&*world.deploy(file), world.job_tasks.len()), ("succeeded", runs + 1));
+    }
+}
+
+#[test]
+fn a_running_migration_continues_after_a_rollback_and_is_not_restarted() {
+    let mut world = World::deployed("web=1");
+    world.start("migrate=stuck job; web=2 completed:migrate", Service);
+    world.run_for(5);
+    world.roll_back();
+    world.run_for(30);
+    assert_eq!(world.running("migrate"), ["stuck"]);
+    world.report("migrate", TaskState::Failed, "exit 1");
+    world.run_for(30);
+    assert_eq!(world.job_tasks.len(), 1);
+}
+
+#[test]
+fn a_rollback_removes_a_scheduled_job_after_its_active_run() {
+    let mut world = World::deployed("web=1");
+    assert_eq!(world.deploy("web=2; backup=stuck job minutely"), "succeeded");
+    world.run_until(|world| !world.running("backup").is_empty());
+    world.roll_back();
+    world.run_for(700);
+    assert_eq!([world.running("web"), world.running("backup")], [["1"], ["stuck"]]);
+    assert_eq!(world.deployment().message, "waits for run 1 of backup to end");
+    world.report("backup", TaskState::Complete, "");
+    assert_eq!((&*world.finish(), &*world.images()), ("succeeded", "web=1"));
+}
+
+#[test]
+fn no_rollback_returns_to_a_rejected_canary() {
+    let mut world = World::deployed("web=1");
+    world.start("web=2 canary", Service);
+    world.run_for(10);
+    world.roll_back();
+    assert_eq!(world.finish(), "succeeded");
+    let rejected = Some(RevisionError::RejectedCanary { number: 2, service: "web".into() });
+    assert_eq!(plan_rollback(&world.view(), "shop", Some(2)).err(), rejected);
+    assert_eq!(restored_spec(&world.state, world.state.service_named("web").unwrap(), Some(2)).err(), rejected);
+
+    let mut world = World::deployed("cache=1; web=1 started:cache");
+    world.start("cache=bad canary reverts; web=1 wanted:cache", Service);
+    assert!(world.finish().starts_with("failed service cache: canary rolled back"), "{}", world.finish());
+}
