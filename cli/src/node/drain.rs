@@ -1,4 +1,4 @@
-//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until it runs no task.
+//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until its tasks run elsewhere.
 
 use super::update::{read_node, write_node};
 use crate::cli::Cli;
@@ -6,13 +6,17 @@ use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
 use crate::query::Filters;
-use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
+use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wait_for_slots};
 use crate::volume::moves::{follow_move, start_move};
 use crate::wait::outlast_outage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use swarm_client::paths;
 use swarm_types::volumes::{DrainWarning, VolumeUse};
-use swarm_types::{Availability, Node, NodeId, NodeState, Service, ServiceId, Task, TaskState, claims::is_bind_path};
+use swarm_types::{Availability, Node, NodeId, NodeState, Service, Task, TaskState, claims::is_bind_path};
+
+/// The node is empty by then, so the scheduler needs only its next pass.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DrainArgs {
@@ -33,8 +37,32 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     warn_of_volumes(id, cli).await?;
     let mut node = read_node(id.as_str(), cli).await?;
     node.spec.insert("Availability".to_owned(), Availability::Drain.as_str().into());
+    let slots = read_slots(id, cli).await?;
     write_node(&node, cli).await?;
-    wait_until_empty(id, name, cli).await
+    wait_until_moved(id, name, &slots, cli).await
+}
+
+/// Returns the slots that run on the node, and those that an earlier drain has stopped and that have found no other node.
+pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
+    let mut tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get("/tasks").await?)).await?;
+    tasks.retain(|task| task.slot > 0 && task.node_id.is_some() && task.job_iteration.is_none());
+    tasks.sort_by_key(|task| (task.desired_state <= TaskState::Running, task.created_at));
+    let newest: BTreeMap<_, _> = tasks.iter().map(|task| ((task.service_id, task.slot), task)).collect();
+    let is_moved =
+        |task: &&Task| task.node_id == Some(node) && (!task.status.state.is_terminal() || task.status.state == TaskState::Shutdown);
+    let moved = Vec::from_iter(newest.into_values().filter(is_moved));
+    let services: Vec<Service> = outlast_outage(async || Ok(cli.api.get("/services").await?)).await?;
+    let slots_of = |service: &Service| moved.iter().filter(|task| task.service_id == Some(service.id)).map(|task| task.slot).collect();
+    let mut slots: Slots = services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
+    slots.retain(|_, numbers| !numbers.is_empty());
+    Ok(slots)
+}
+
+/// Succeeds only when the node is empty and its slots run again.
+pub(super) async fn wait_until_moved(id: NodeId, name: &str, slots: &Slots, cli: &Cli) -> CliResult {
+    wait_until_empty(id, name, cli).await?;
+    let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
+    result.map_err(|error| CliError::new(format!("node {name} is empty, but not all of its tasks run elsewhere:\n{error}")))
 }
 
 /// Skips the binds. The moves and the preview of the drain name them.
@@ -76,10 +104,8 @@ async fn read_volume_uses(node: NodeId, cli: &Cli) -> CliResult<Vec<VolumeUse>> 
 pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliResult {
     let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
-    let mut slots = BTreeSet::new();
     loop {
         let tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
-        slots.extend(tasks.iter().filter_map(|task| Some((task.service_id?, task.slot))));
         // A task without a service is the network attachment of a standalone container, which a drain does not move.
         let remaining = tasks.iter().filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
         let (waiting, stopping): (Vec<&Task>, Vec<&Task>) = remaining.partition(|task| task.desired_state < TaskState::Shutdown);
@@ -90,7 +116,6 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
             return Err(CliError::new(format!("the availability of node {name} changed to {}", node.spec.availability)));
         }
         if waiting.is_empty() && stopping.is_empty() {
-            warn_of_pending_replacements(&slots, cli).await?;
             return print_line(&format!("Node {name} is drained."));
         }
         if node.status.state == NodeState::Down {
@@ -98,18 +123,4 @@ pub(crate) async fn wait_until_empty(id: NodeId, name: &str, cli: &Cli) -> CliRe
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-async fn warn_of_pending_replacements(slots: &BTreeSet<(ServiceId, u64)>, cli: &Cli) -> CliResult {
-    let filters = Filters::from_flags(&["desired-state=ready".to_owned(), "desired-state=running".to_owned()]);
-    let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
-    let services: Vec<Service> = cli.api.get("/services").await?;
-    for task in tasks.iter().filter(|task| task.node_id.is_none() && !task.status.err.is_empty()) {
-        if let Some(service) =
-            services.iter().find(|service| task.service_id == Some(service.id) && slots.contains(&(service.id, task.slot)))
-        {
-            warn(&format!("WARNING: {}.{} does not run: {}", service.spec.name, task.slot, task.status.err));
-        }
-    }
-    Ok(())
 }

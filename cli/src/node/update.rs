@@ -24,7 +24,7 @@ pub(crate) struct UpdateArgs {
     /// Remove a node label if exists
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
-    /// Wait until a drained node runs no task
+    /// Wait until the tasks of a drained node run elsewhere
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::boolean)]
     wait: Option<bool>,
     #[arg(hide = true)]
@@ -66,9 +66,11 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     if args.availability.as_ref().is_some_and(|word| word.eq_ignore_ascii_case("drain")) {
         super::drain::warn_of_volumes(node.id, cli).await?;
     }
+    let slots = if wait { Some(super::drain::read_slots(node.id, cli).await?) } else { None };
     write_node(&node, cli).await?;
     print_line(name)?;
-    if wait { super::drain::wait_until_empty(node.id, name, cli).await } else { Ok(()) }
+    let Some(slots) = slots else { return Ok(()) };
+    super::drain::wait_until_moved(node.id, name, &slots, cli).await
 }
 
 fn merge(args: &UpdateArgs, spec: &mut Map<String, Value>) -> CliResult {

@@ -18,6 +18,7 @@ use create::{ConfigCreateArgs, SecretCreateArgs};
 use kind::PayloadKind;
 use swarm_engine_api::{DecodeError, decode_response};
 use swarm_template::ObjectKind;
+use update::UpdateArgs;
 use versions::VersionList;
 
 #[derive(clap::Subcommand, Debug)]
@@ -26,8 +27,8 @@ pub(crate) enum SecretCommand {
     #[command(override_usage = "[OPTIONS] SECRET [file|-]")]
     Create(SecretCreateArgs),
     /// Store a new version of a secret, and give it to its services
-    #[command(override_usage = "SECRET file|-")]
-    Update(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] SECRET file|-")]
+    Update(UpdateArgs),
     /// List secrets
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),
@@ -45,8 +46,8 @@ pub(crate) enum ConfigCommand {
     #[command(override_usage = "[OPTIONS] CONFIG file|-")]
     Create(ConfigCreateArgs),
     /// Store a new version of a config, and give it to its services
-    #[command(override_usage = "CONFIG file|-")]
-    Update(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] CONFIG file|-")]
+    Update(UpdateArgs),
     /// List configs
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(ListArgs),

@@ -2,14 +2,30 @@
 
 use super::{create::read_data, kind::PayloadKind, versions::VersionList};
 use crate::cli::Cli;
-use crate::command_line::{Invocation, PositionalArgs};
+use crate::command_line::Invocation;
 use crate::error::CliResult;
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::query::escape;
-use swarm_types::{PayloadObject, PayloadSpec};
+use crate::render::canary::read_canary;
+use crate::service::flags::WaitFlags;
+use crate::service::progress::{WaitGoal, wait_for_all};
+use crate::wait::{poll, require};
+use std::time::Duration;
+use swarm_types::{PIN_LABEL, PayloadObject, PayloadSpec, Service, Timestamp, UpdateState};
 
-/// Prints the current version. It does not wait for the services.
-pub(super) async fn run(kind: PayloadKind, args: &PositionalArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
+/// A service follows after its running update, and after the deployment of its stack.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    wait: WaitFlags,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+/// Prints the current version, and waits for the services that follow it unless detached.
+pub(super) async fn run(kind: PayloadKind, args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let [name, file] = args.args.as_slice() else { return Err(invocation.wrong_args("requires 2 arguments")) };
     let data = read_data(kind, file)?.into();
     let PayloadObject::<String> { id, version, spec, .. } = cli.api.get(&format!("{}/{}", kind.path(), escape(name))).await?;
@@ -17,5 +33,44 @@ pub(super) async fn run(kind: PayloadKind, args: &PositionalArgs, invocation: &I
     let spec = PayloadSpec { data, ..spec };
     cli.api.post_empty(&format!("{}/{id}/update?version={}&follow=true", kind.path(), version.index), Some(&spec)).await?;
     let after = VersionList::fetch(kind, cli).await?.current(&id);
-    print_line(&format!("{} is {} at version {after}", spec.name, if after == before { "unchanged" } else { "now" }))
+    print_line(&format!("{} is {} at version {after}", spec.name, if after == before { "unchanged" } else { "now" }))?;
+    if args.wait.detach.detach.unwrap_or_default() {
+        return Ok(());
+    }
+    let is_follower = |service: &Service| {
+        let spec = &service.spec;
+        !spec.mode.is_job() && !spec.labels.contains_key(PIN_LABEL) && spec.task_template.payload_ids().any(|used| used.as_str() == id)
+    };
+    let mut followers = Vec::new();
+    for service in cli.api.get::<Vec<Service>>("/services").await?.into_iter().filter(is_follower) {
+        let name = &service.spec.name;
+        if read_canary(&service, cli).await?.is_some() && !VersionList::fetch(kind, cli).await?.has_reached(&id, name, after) {
+            warn(&format!("WARNING: service {name} gets the version after its canary"));
+        } else {
+            followers.push(service.spec.name);
+        }
+    }
+    let quiet = args.wait.quiet.unwrap_or_default();
+    if after == before {
+        return wait_for_all(WaitGoal::Convergence, &followers, quiet, cli).await;
+    }
+    let stored: PayloadObject<String> = cli.api.get(&format!("{}/{id}", kind.path())).await?;
+    poll(FOLLOW_TIMEOUT, async || {
+        let versions = VersionList::fetch(kind, cli).await?;
+        for name in followers.iter().filter(|name| !versions.has_reached(&id, name, after)) {
+            let service: Service = cli.api.get(&format!("/services/{name}")).await?;
+            require(is_rolled_back_since(&service, stored.updated_at), format!("service {name} does not have version {after} yet"))?;
+        }
+        Ok(())
+    })
+    .await?;
+    wait_for_all(WaitGoal::Verdict, &followers, quiet, cli).await
+}
+
+/// A service may have tried the version and left it between two polls.
+fn is_rolled_back_since(service: &Service, since: Timestamp) -> bool {
+    service.update_status.as_ref().is_some_and(|status| {
+        status.started_at >= Some(since)
+            && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted)
+    })
 }

@@ -24,6 +24,11 @@ impl VersionList {
         self.0.get(id).map_or(1, |usage| usage.current)
     }
 
+    /// Whether the service or one of its tasks has this version or a later one. Also true if the service no longer uses the object.
+    pub(super) fn has_reached(&self, id: &str, service: &str, number: u64) -> bool {
+        self.0.get(id).and_then(|usage| usage.services.get(service)).is_none_or(|numbers| numbers.iter().any(|own| *own >= number))
+    }
+
     pub(super) fn has_changed(&self, id: &str) -> bool {
         self.0.get(id).is_some_and(|usage| usage.current > 1 || usage.services.values().flatten().any(|number| *number > 1))
     }

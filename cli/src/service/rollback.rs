@@ -8,7 +8,8 @@ use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use swarm_client::paths;
 
-/// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first.
+/// Restores the previous spec, which the cluster stores, and waits for convergence unless detached. A second rollback undoes the first,
+/// unless that has rejected a canary.
 pub(super) async fn rollback(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {
     for warning in StoredService::read(service, cli).await?.roll_back(cli).await? {
         warn(&warning);

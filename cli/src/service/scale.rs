@@ -22,7 +22,7 @@ pub(super) async fn scale(detach: bool, args: &[String], invocation: &Invocation
             Err(failure) => failures.push(failure.context(service)),
         }
     }
-    if !detach && let Err(failure) = progress::wait_for_all(&scaled, false, cli).await {
+    if !detach && let Err(failure) = progress::wait_for_all(progress::WaitGoal::Convergence, &scaled, false, cli).await {
         failures.push(failure);
     }
     CliError::join(failures)

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_client::paths;
 use swarm_engine_api::decode_value;
-use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, access::stack_of, canary::CanaryPolicy, distribution::keep_pin};
+use swarm_types::{RegistryAuth, ServiceId, ServiceSpec, Version, access::stack_of, distribution::keep_pin};
 
 /// The fields of a service that an update needs. Writes fail if the service changed after it was read.
 #[derive(Debug, Deserialize)]
@@ -102,8 +102,7 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         warn(&warning);
     }
     print_line(service)?;
-    let goal = if CanaryPolicy::of(&after).count > 0 { WaitGoal::Verdict } else { WaitGoal::Convergence };
-    progress::wait_for(goal, service, flags.service.wait, cli).await
+    progress::wait_for(WaitGoal::Verdict, service, flags.service.wait, cli).await
 }
 
 pub(super) async fn promote(wait: WaitFlags, service: &str, cli: &Cli) -> CliResult {

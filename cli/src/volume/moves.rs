@@ -4,20 +4,15 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_raw, warn};
-use crate::query::{Filters, escape};
-use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen};
-use crate::wait::poll;
-use std::collections::BTreeSet;
+use crate::query::escape;
+use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wait_for_slots};
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_template::human;
-use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus, VolumeUse};
-use swarm_types::{Service, Task, TaskId, TaskState, sidecar::primary_name};
+use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus};
 
 /// Covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// Covers the recovery of a database and its first health check.
-const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// Until then the error of a pending task may still refer to the move.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -68,47 +63,15 @@ pub(crate) async fn follow_move(StartedVolumeMove { status, uses, .. }: StartedV
     if phase == MovePhase::Failed {
         return Err(CliError::new(format!("the move failed, and the data stays on {source}: {error}")));
     }
-    if let Err(error) = wait_for_tasks(&uses, cli).await {
+    // All earlier tasks have ended before the last pass, and the move binds the slots. So a task that runs is on the target.
+    let mut slots = Slots::new();
+    for used in uses.into_iter().filter(|used| used.slot > 0) {
+        slots.entry(used.service).or_default().insert(used.slot);
+    }
+    if let Err(error) = wait_for_slots(&slots, PLACEMENT_TIMEOUT, cli).await {
         return Err(CliError::new(format!("the data of {volumes} has moved to {target}, but not all of its tasks run: {error}")));
     }
     print_line(&format!("Moved {volumes} to {target}. The old copy stays on {source} until 'swarm volume rm --node {source}' removes it."))
-}
-
-/// All earlier tasks have ended before the last pass, and the move binds the slots. So a task that runs is on the target.
-async fn wait_for_tasks(uses: &[VolumeUse], cli: &Cli) -> CliResult {
-    let started_at = Instant::now();
-    let mut awaited = BTreeSet::new();
-    poll(START_TIMEOUT, async || check_tasks(uses, &mut awaited, started_at, cli).await).await?
-}
-
-/// The inner error is final. `awaited` collects the newest tasks, so that a failure from before the move does not count.
-async fn check_tasks(uses: &[VolumeUse], awaited: &mut BTreeSet<TaskId>, started_at: Instant, cli: &Cli) -> CliResult<CliResult> {
-    let mut outcome = Ok(Ok(()));
-    for Service { id, spec, .. } in cli.api.get::<Vec<Service>>("/services").await? {
-        let owner = primary_name(&spec.labels).unwrap_or_else(|| spec.name.clone());
-        let slots = BTreeSet::from_iter(uses.iter().filter(|used| used.service == owner && used.slot > 0).map(|used| used.slot));
-        if slots.is_empty() {
-            continue;
-        }
-        let tasks: Vec<Task> = cli.api.get(&Filters::from_flags(&[format!("service={id}")]).url("/tasks", &[])).await?;
-        for slot in slots {
-            let of_slot = Vec::from_iter(tasks.iter().filter(|task| task.slot == slot));
-            let Some(newest) = of_slot.iter().max_by_key(|it| (it.desired_state <= TaskState::Running, it.created_at)) else { continue };
-            if newest.desired_state == TaskState::Remove || matches!(newest.status.state, TaskState::Running | TaskState::Complete) {
-                continue;
-            }
-            awaited.insert(newest.id);
-            let failed = of_slot.iter().filter(|task| awaited.contains(&task.id)).find(|task| match task.status.state {
-                TaskState::Failed | TaskState::Rejected => true,
-                state => state < TaskState::Assigned && !task.status.err.is_empty() && started_at.elapsed() > PLACEMENT_TIMEOUT,
-            });
-            if let Some(task) = failed {
-                return Ok(Err(CliError::new(format!("{}.{slot} has the state {}: {}", spec.name, task.status.state, task.status.err))));
-            }
-            outcome = Err(CliError::new(format!("{}.{slot} has the state {}", spec.name, newest.status.state)));
-        }
-    }
-    outcome
 }
 
 async fn wait_for_end(

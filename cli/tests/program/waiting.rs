@@ -14,7 +14,7 @@ fn task(number: u32, state: &str, desired: &str) -> Value {
         "ServiceID": id('s'), "Slot": 1, "NodeID": id('x'), "DesiredState": desired, "Status": {"State": state}})
 }
 
-/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The twentieth
+/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the poll number to the tasks. The fiftieth
 /// poll fails, so that no test hangs. The first reads of the tasks meet an election and a slow manager.
 fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static) -> FakeDaemon {
     let polls = AtomicU32::new(0);
@@ -33,8 +33,9 @@ fn daemon(node_state: &str, availability: &str, tasks: impl Fn(u32) -> Vec<Value
             "GET /tasks" if !has_manager.swap(true, Ordering::SeqCst) => {
                 return Some((503, json!({"message": "This node is not a swarm manager. Manager is being prepared."}).to_string()));
             }
-            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 20).map(&tasks)?.into(),
+            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst)).filter(|poll| *poll < 50).map(&tasks)?.into(),
             "GET /nodes" => json!([node]),
+            "GET /services" => json!([service]),
             "GET /swarm/volume-uses" => json!([]),
             route if route.contains(" /nodes/") => node.clone(),
             _ => service.clone(),
@@ -75,4 +76,34 @@ fn the_wait_for_a_drain_fails_if_the_node_cannot_become_empty() {
         let run = daemon(state, availability, |_| vec![task(1, "running", "shutdown")]).run(&format!("node update --wait {flags} h1"));
         assert_eq!((run.err.as_str(), run.code), (error, 1));
     }
+}
+
+#[test]
+fn a_drain_succeeds_only_if_the_replacement_works() {
+    for (state, error, expected) in [
+        ("running", "", ""),
+        ("failed", "task: non-zero exit (1)", "web.1 does not run: task: non-zero exit (1)\n"),
+        ("pending", "no suitable node", "web.1 does not run: no suitable node\n"),
+    ] {
+        let daemon = daemon("ready", "drain", move |poll| {
+            let mut new = task(2, state, "running");
+            new["NodeID"] = id('y').into();
+            new["Status"] = json!({"State": state, "Err": error, "ContainerStatus": {"Healthy": true}});
+            match poll {
+                0 => vec![task(1, "running", "running")],
+                1 => vec![task(1, "shutdown", "shutdown")],
+                _ => vec![new],
+            }
+        });
+        let run = daemon.run("node update --wait h1");
+        assert!(run.err.ends_with(expected) && (run.code == 0) == expected.is_empty(), "{run:?}");
+    }
+}
+
+#[test]
+fn an_update_that_is_rolled_back_fails() {
+    let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+        "Spec": {"Name": "web"}, "UpdateStatus": {"State": "rollback_completed", "Message": "rollback completed"}});
+    let run = FakeDaemon::new(move |_| Some((200, service.to_string()))).run("service update --env-add A=1 web");
+    assert_eq!((run.err.as_str(), run.code), ("service web was not updated: rollback completed\n", 1));
 }

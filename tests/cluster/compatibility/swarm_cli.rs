@@ -122,8 +122,8 @@ fn drain_starts_replacements_first(cluster: &Cluster) -> Result<()> {
     cluster.wait_running("moves", 4, TIMEOUT)?;
     cluster.wait_running("pinned", 1, TIMEOUT)?;
     let output = swarm(cluster, "node update --availability drain --wait h2")?;
-    ensure!(output.stderr.contains("WARNING: pinned.1 does not run: no suitable node"), "{output}");
-    ensure!(output.ok()?.ends_with("Node h2 is drained."));
+    ensure!(output.code() == Some(1) && output.stderr.contains("pinned.1 does not run: no suitable node"), "{output}");
+    ensure!(output.stdout.contains("Node h2 is drained."), "{output}");
     let tasks = cluster.tasks("moves")?;
     let (new, old): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| task["Status"]["State"] == "running");
     ensure!(new.len() == 4 && old.len() == 2, "{tasks:?}");

@@ -4,7 +4,7 @@ mod homes;
 mod postgres;
 mod prunes;
 
-use crate::deployments::TestStack;
+use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use swarm_testkit::{BUSYBOX, Cluster, Output};
@@ -77,7 +77,11 @@ fn expect_rows(cluster: &Cluster, db: &TaskContainer, host: u8, expected: &str) 
 
 /// Passes the output of the drain to `action`, and activates the node also after a failure.
 fn while_drained(cluster: &Cluster, host: u8, flags: &str, action: impl FnOnce(&Output) -> Result<()>) -> Result<()> {
-    let result = swarm(cluster, &format!("node drain {flags} h{host}")).and_then(|drain| drain.clone().ok().and_then(|_| action(&drain)));
+    let result = swarm(cluster, &format!("node drain {flags} h{host}")).and_then(|drain| {
+        // A sticky task waits for the node unless its data moves.
+        expect_exit(&drain, i32::from(flags.is_empty() && drain.stderr.contains("which is drained")), &["is drained."])?;
+        action(&drain)
+    });
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;
     result
 }

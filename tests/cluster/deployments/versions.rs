@@ -38,9 +38,9 @@ secrets: {{key: {{file: ./key}}}}"
     let tasks = swarm_lines(cluster, "service ps -q rotate_app")?;
     ensure!(tasks.len() == 2, "the service should have rolled once: {tasks:?}");
 
-    expect_stdout(stack.swarm("secret update rotate_key key")?, "rotate_key is unchanged at version 2")?;
+    expect_stdout(stack.swarm("secret update --quiet rotate_key key")?, "rotate_key is unchanged at version 2")?;
     stack.write("key", "three")?;
-    expect_stdout(stack.swarm("secret update rotate_key key")?, "rotate_key is now at version 3")?;
+    expect_stdout(stack.swarm("secret update --quiet rotate_key key")?, "rotate_key is now at version 3")?;
     stack.docker("service update --detach --no-resolve-image --force rotate_pinned")?.ok()?;
     let app = expect_replacement("rotate_app", &app, "three")?;
     let pinned = expect_replacement("rotate_pinned", &pinned, "one")?;
@@ -66,7 +66,7 @@ services:
     command: [sh, -c, 'trap \"cat /settings >> /loaded\" HUP; trap exit TERM; cat /settings > /loaded; while :; do sleep 600 & wait; done']
     secrets: [key]
     configs: [settings]
-    deploy: {{placement: {{constraints: [node.hostname==h2]}}}}
+    deploy: {{update_config: {{monitor: 3s}}, placement: {{constraints: [node.hostname==h2]}}}}
 secrets: {{key: {{file: ./key}}}}
 configs: {{settings: {{file: ./settings, template_driver: golang}}}}"
     );
@@ -79,21 +79,19 @@ configs: {{settings: {{file: ./settings, template_driver: golang}}}}"
     update(cluster, "reload_app", "--reload-signal HUP")?;
     let publish = |kind: &str, file: &str, data: &str| {
         stack.write(file, data)?;
-        stack.swarm(&format!("{kind} update reload_{file} {file}"))?.ok()
+        stack.swarm(&format!("{kind} update reload_{file} {file}"))
     };
-    publish("secret", "key", "two")?;
+    publish("secret", "key", "two")?.ok()?;
     expect_file(cluster, &app, "/loaded", "a=first;a=two;")?;
     expect_file(cluster, &app, KEY, "two")?;
 
     let errors = "service ps --no-trunc --format {{.Error}} reload_app";
-    publish("config", "settings", "{{secret \"missing\"}}")?;
-    cluster
-        .until("the error of the reload", LONG_TIMEOUT, || expect_exit(&stack.swarm(errors)?, 0, &["reload failed: expanding config"]))?;
+    publish("config", "settings", "{{secret \"missing\"}}")?.fails_with("reload failed: expanding config")?;
     stack.write("settings", "b={{secret \"key\"}};")?;
-    stack.deploy(&text.replace("deploy: {", "deploy: {labels: [swarm.reload=HUP], update_config: {monitor: 100ms}, "), "")?.ok()?;
+    stack.deploy(&text.replace("deploy: {", "deploy: {labels: [swarm.reload=HUP], rollback_config: {monitor: 1s}, "), "")?.ok()?;
     expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;")?;
     cluster.until("the end of the error", LONG_TIMEOUT, || expect_stdout(stack.swarm(errors)?, ""))?;
-    // Revision 2 has added the label.
+    // Revision 2 has added the label. The rotation of the secret stays.
     stack.swarm("service rollback --detach --to 2 reload_app")?.ok()?;
-    expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;a=first;")
+    expect_file(cluster, &app, "/loaded", "a=first;a=two;b=two;a=two;")
 }

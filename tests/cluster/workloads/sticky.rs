@@ -40,7 +40,7 @@ fn drain_twice(cluster: &Cluster, node: &str) -> Result<()> {
     let backup = wait_for_container(cluster, "sticky_backup")?;
 
     let warning = format!("volume sticky_data stays on {node}: sticky_backup.1 stops");
-    expect_exit(&stack.swarm(&format!("node drain {node}"))?, 0, &[&warning, "sticky_db.1 does not run"])?;
+    expect_exit(&stack.swarm(&format!("node drain {node}"))?, 1, &[&warning, "sticky_db.1 does not run"])?;
     stack.docker("service update --detach --no-resolve-image --label-add other=1 sticky_db")?.ok()?;
     let reason =
         format!("volume sticky_data is on node {node}, which is drained: activate it, or run `swarm volume move sticky_data NODE`");

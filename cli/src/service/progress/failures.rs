@@ -1,7 +1,7 @@
 //! Detects that the tasks of a service keep failing, and describes a failed task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_types::{NodeId, Service, Task, TaskId, TaskState, UpdateState, Version};
+use swarm_types::{NodeId, RestartCondition, Service, Task, TaskId, TaskState, UpdateState, Version};
 
 /// The slot of a replicated task, or the node of a global one.
 type SlotKey = (u64, Option<NodeId>);
@@ -65,6 +65,14 @@ impl FailureCounter {
 
 pub(super) fn is_updating(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// Whether the tasks are meant to exit with 0, once or periodically.
+pub(super) fn may_exit(service: &Service) -> bool {
+    const PERIOD_MIN_NANOS: i64 = 60_000_000_000;
+    let policy = service.spec.task_template.restart_policy.as_ref();
+    service.endpoint.ports.is_empty()
+        && policy.is_some_and(|it| it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS))
 }
 
 fn is_desired(task: &Task) -> bool {

@@ -1,17 +1,20 @@
 //! Waits for a service to converge and displays its progress.
 //!
 //! `tracker` turns API responses and the elapsed time into progress messages, and decides when to stop. `screen` renders the messages.
-//! `failures` detects tasks that keep failing. `wait` polls the API and is the only part with I/O or a clock.
+//! `failures` detects tasks that keep failing. `wait` polls the API for a service, and `moved_slots` for the slots of a drain or a
+//! move. No other part has I/O or a clock.
 
 mod canary;
 mod failures;
 mod job;
 mod message;
+mod moved_slots;
 mod screen;
 mod slots;
 mod tracker;
 mod wait;
 
 pub(crate) use message::ProgressMessage;
+pub(crate) use moved_slots::{Slots, wait_for_slots};
 pub(crate) use screen::Screen;
 pub(crate) use wait::{POLL_INTERVAL, WaitGoal, fetch_failure_report, wait, wait_for, wait_for_all};

@@ -19,9 +19,9 @@ pub(super) fn is_past_running(state: TaskState) -> bool {
     step(state) > STEPS
 }
 
-/// Whether the task is running and is not being shut down.
+/// Whether the task is running with its current files, and is not being shut down.
 pub(super) fn is_running(task: &Task) -> bool {
-    !is_past_running(task.desired_state) && task.status.state == TaskState::Running
+    !is_past_running(task.desired_state) && task.status.state == TaskState::Running && !task.status.has_failed_reload()
 }
 
 pub(super) fn is_healthy(task: &Task) -> bool {

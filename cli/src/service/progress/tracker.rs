@@ -1,15 +1,19 @@
 //! Decides whether a service has converged, and which progress messages to display.
 
 use super::slots::{BARS_MAX, is_healthy, is_running, line, representatives};
-use super::{failures::is_updating, job, message::ProgressMessage};
+use super::{
+    failures::{is_updating, may_exit},
+    job,
+    message::ProgressMessage,
+};
 use crate::error::CliError;
 use crate::wording::reword_update_message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_types::{Service, Task, TaskState, Timestamp, UpdateState};
+use swarm_types::{RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState};
 
 /// Default time for which all tasks must keep running before the service counts as converged.
-const MONITOR: Duration = Duration::from_secs(5);
+pub(super) const MONITOR: Duration = Duration::from_secs(5);
 
 /// The result of one poll.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,7 +60,7 @@ impl Tracker {
             let message = reword_update_message(&status.message);
             match status.state {
                 UpdateState::Updating => self.rolling_back = false,
-                UpdateState::Completed if !self.has_converged() => return PollOutcome::Finished,
+                // An update may complete although its tasks fail, so the tasks decide.
                 UpdateState::Completed => {}
                 UpdateState::Paused => {
                     return PollOutcome::Failed(CliError::new(format!("service update paused: {message}")));
@@ -96,7 +100,12 @@ impl Tracker {
     /// its tasks do not count as stable.
     pub(super) fn are_tasks_stable(&self, service: &Service, tasks: &[Task], active: &BTreeSet<String>, now: Duration) -> bool {
         let leader_now = self.changed_at.unwrap_or_default().after(now);
-        let is_stable = |task: &Task| is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor();
+        // A task that reloads has passed its health check with the old files, and its time may precede the reload.
+        let reloads = service.spec.labels.contains_key(RELOAD_LABEL);
+        let is_stable = |task: &Task| match self.changed_at.filter(|at| reloads && task.created_at < *at) {
+            Some(changed_at) => leader_now.since(changed_at.max(task.updated_at)) >= self.monitor(),
+            None => is_healthy(task) || leader_now.since(task.updated_at) >= self.monitor(),
+        };
         let is_live = |task: &&Task| !task.status.state.is_terminal() && task.node_id.is_none_or(|node| active.contains(node.as_str()));
         !is_updating(service) && tasks.iter().filter(is_live).all(|task| task.desired_state == TaskState::Running && is_stable(task))
     }
@@ -114,6 +123,9 @@ impl Tracker {
         let mode = &service.spec.mode;
         if mode.is_job() {
             return self.job(service, tasks, active, out);
+        }
+        if has_exited_as_intended(service, tasks) {
+            return PollOutcome::Finished;
         }
         let converged = if mode.global.is_some() {
             self.global(tasks, active, out)
@@ -219,6 +231,16 @@ impl Tracker {
         let prefix = if self.rolling_back { "rolling back update: " } else { "" };
         ProgressMessage::line("overall progress", format!("{prefix}{running} out of {desired} tasks"))
     }
+}
+
+/// Whether an update has completed with tasks that have run and exited with 0.
+fn has_exited_as_intended(service: &Service, tasks: &[Task]) -> bool {
+    let has_state = |state| tasks.iter().any(|task| task.status.state == state);
+    service.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Completed)
+        && may_exit(service)
+        && has_state(TaskState::Complete)
+        && !has_state(TaskState::Failed)
+        && !has_state(TaskState::Rejected)
 }
 
 #[cfg(test)]
@@ -374,10 +396,11 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_update_stops_the_wait() {
+    fn a_completed_update_succeeds_only_with_running_tasks() {
         let done = json!({"State": "completed", "Message": "update completed"});
         let text = run(&replicated(1), &[("1 x preparing", json!({"State": "updating"})), ("1 x preparing", done)]);
-        assert_eq!(text, "overall progress: 0 out of 1 tasks\ndone\n");
+        assert_eq!(text, "overall progress: 0 out of 1 tasks\nnever\n");
+        assert!(run(&replicated(1), &[("1 x running", json!({"State": "completed"}))]).ends_with(VERIFIED));
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FAILURES_MAX: u64 = 3;
 /// Services that start together often fail until their database runs. With the default restart delay this allows about a minute.
 const GROUP_FAILURES_MAX: u64 = 12;
+/// In this time an agent clears the error of an earlier reload.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update --task-history-limit 5` to see exit codes and logs.";
@@ -59,15 +61,16 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     wait.run(quiet, &mut signal(SignalKind::interrupt())?).await.map(drop)
 }
 
-/// Like [`wait`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
-pub(crate) async fn wait_for_all(names: &[impl AsRef<str>], quiet: bool, cli: &Cli) -> CliResult {
+/// Like [`wait_for`] for each service in turn, and collects the errors. SIGINT stops the wait for all services.
+pub(crate) async fn wait_for_all(goal: WaitGoal, names: &[impl AsRef<str>], quiet: bool, cli: &Cli) -> CliResult {
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut failures = Vec::new();
     let start = Instant::now();
     let failures_max = if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX };
     for name in names.iter().map(AsRef::as_ref) {
-        match ServiceWait::new(name, start, failures_max, cli).run(quiet, &mut interrupt).await {
+        let wait = ServiceWait { goal, ..ServiceWait::new(name, start, failures_max, cli) };
+        match wait.run(quiet, &mut interrupt).await {
             Ok(WaitOutcome::Converged) => {}
             Ok(WaitOutcome::Interrupted) => break,
             Err(failure) => failures.push(failure.context(name)),
@@ -207,6 +210,9 @@ impl<'a> ServiceWait<'a> {
         let active: BTreeSet<String> =
             nodes.into_iter().filter(|node| node.status.state != NodeState::Down).map(|node| node.id.to_string()).collect();
         let outcome = self.tracker.observe_tasks(self.name, service, &tasks, &active, now, messages);
+        if let Some(task) = tasks.iter().find(|task| now >= RELOAD_TIMEOUT && task.status.has_failed_reload()) {
+            return Ok(PollOutcome::Failed(CliError::new(format!("service {} did not converge: {}", service.spec.name, task.status.err))));
+        }
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else { return Ok(outcome) };
         if self.failures.latest.is_none() {
             NO_HISTORY.clone_into(&mut self.failure_report);
