@@ -30,6 +30,12 @@ fetch_newest_pebble() {
 	install_programs . pebble
 }
 
+# Debian 12 lacks it.
+fetch_ntfy() {
+	unpack_newest ntfy "bin/ntfy --help"
+	install_programs . ntfy
+}
+
 fetch_sshd() {
 	unpack_with_libraries openssh-server sudo
 	tar -c -f sshd.tar -C scratch --owner 0 --group 0 usr

@@ -1,6 +1,7 @@
 //! Defines the command tree and dispatches a command line to its command.
 
 use crate::adopt::{self, AdoptArgs};
+use crate::alert::{self, AlertCommand};
 use crate::audit::{self, AuditArgs};
 use crate::backup::{self, BackupArgs};
 use crate::cli::{Cli, GlobalFlags};
@@ -72,6 +73,9 @@ enum RootCommand {
     /// Manage the users of the API port
     #[command(subcommand, override_usage = "COMMAND")]
     User(UserCommand),
+    /// Manage the channels of alerts
+    #[command(subcommand, override_usage = "COMMAND")]
+    Alert(AlertCommand),
     /// Show the log of writes, execs, logins and refusals
     #[command(override_usage = "[OPTIONS]", after_help = audit::EXAMPLES)]
     Audit(AuditArgs),
@@ -204,6 +208,7 @@ fn dispatch(line: CommandLine, invocation: &Invocation) -> CliResult {
             RootCommand::Config(command) => payload::run_config(command, invocation, &cli).await,
             RootCommand::Network(command) => network::run(command, invocation, &cli).await,
             RootCommand::Registry(command) => registry::run(command, invocation, &cli).await,
+            RootCommand::Alert(command) => alert::run(command, invocation, &cli).await,
             RootCommand::Route(command) => route::run(command, invocation, &cli).await,
             RootCommand::User(command) => user::run(command, invocation, &cli).await,
             RootCommand::Ui(args) => ui::run(&args, invocation, &cli).await,

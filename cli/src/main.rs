@@ -4,6 +4,7 @@
 //! from the daemon's. Only `host` and `adopt` log in to the hosts, and only `adopt` keeps state between runs.
 
 mod adopt;
+mod alert;
 mod audit;
 mod backup;
 mod cli;

@@ -3,6 +3,7 @@
 //!
 //! Modules communicate through the [`store`]. Only [`daemon`] reads the configuration and wires the modules together.
 
+mod alerts;
 pub mod api;
 mod authorization;
 pub mod blocking;

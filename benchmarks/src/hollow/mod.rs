@@ -7,7 +7,7 @@ mod instant_worker;
 mod run;
 mod synthetic_host;
 
-pub use run::{Cost, ReportCost, RunReport, Scenario, measure_node_down, measure_usage_reports, run};
+pub use run::{Cost, ReportCost, RunReport, Scenario, measure_alerts, measure_node_down, measure_usage_reports, run};
 
 use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};

@@ -138,17 +138,45 @@ pub async fn measure_node_down(bin_dir: &Path, Scenario { nodes, tasks, kind }: 
     Ok(cost.cpu.saturating_sub(cost.time.mul_f64(cpu_idle)) / NODES_DOWN)
 }
 
-/// What the leader uses while the nodes report for the autoscaler.
+/// What the leader uses with the autoscaler or with alerts.
 #[derive(Debug, Clone, Copy)]
 pub struct ReportCost {
     pub cores: f64,
-    /// Before the service was autoscaled.
+    /// Before the feature was turned on.
     pub idle_cores: f64,
     pub log_entries: u64,
 }
 
 /// Measures for `period`, with a load that is at the target.
 pub async fn measure_usage_reports(nodes: usize, tasks: usize, period: Duration) -> Result<ReportCost> {
+    measure_feature(nodes, tasks, period, async |api| {
+        let mut service = api.get("/services/hollow").await?;
+        service["Spec"]["Labels"] = json!({"swarm.autoscale": format!("max={},cpu=0.06,warmup=0s", 2 * tasks)});
+        api.post(&format!("/services/hollow/update?version={}", service["Version"]["Index"]), &service["Spec"]).await?;
+        let started_at = Instant::now();
+        while api.get("/swarm/services/hollow/autoscale").await?["Metrics"][0]["Usage"].is_null() {
+            ensure!(started_at.elapsed() < TIMEOUT, "the leader has no usage after {TIMEOUT:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Measures for `period`, with one channel. Nothing listens at its URL, so an alert would also cause a log entry.
+pub async fn measure_alerts(nodes: usize, tasks: usize, period: Duration) -> Result<ReportCost> {
+    measure_feature(nodes, tasks, period, async |api| {
+        api.post("/swarm/alerts/bench", &json!({"URL": "http://127.0.0.1:9/"})).await.map(drop)
+    })
+    .await
+}
+
+async fn measure_feature(
+    nodes: usize,
+    tasks: usize,
+    period: Duration,
+    turn_on: impl AsyncFnOnce(&mut Api) -> Result<()>,
+) -> Result<ReportCost> {
     let managers = start_managers(&swarm_testkit::bin_dir()?, NodeKind::Full).await?;
     let hollow = HollowNodes::join(&managers, nodes, NodeKind::Full).await?;
     let leader = managers.leader().await?;
@@ -160,14 +188,7 @@ pub async fn measure_usage_reports(nodes: usize, tasks: usize, period: Duration)
     start_service(&leader.socket(), tasks, &|_| {}).await?;
     let idle_cores = measure_cores(IDLE).await?.min(measure_cores(IDLE).await?);
     let mut api = Api::connect(&leader.socket()).await?;
-    let mut service = api.get("/services/hollow").await?;
-    service["Spec"]["Labels"] = json!({"swarm.autoscale": format!("max={},cpu=0.06,warmup=0s", 2 * tasks)});
-    api.post(&format!("/services/hollow/update?version={}", service["Version"]["Index"]), &service["Spec"]).await?;
-    let started_at = Instant::now();
-    while api.get("/swarm/services/hollow/autoscale").await?["Metrics"][0]["Usage"].is_null() {
-        ensure!(started_at.elapsed() < TIMEOUT, "the leader has no usage after {TIMEOUT:?}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    turn_on(&mut api).await?;
     let first_index = write_marker(&leader.socket(), "before").await?;
     let cores = measure_cores(period).await?;
     let log_entries = write_marker(&leader.socket(), "after").await? - first_index - 1;

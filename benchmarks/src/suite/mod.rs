@@ -33,6 +33,7 @@ pub const LONG_BENCHMARKS: &[Benchmark] = &[
     web::BENCHMARK,
     services::deploy::BENCHMARK,
     services::autoscale::BENCHMARK,
+    services::alerts::BENCHMARK,
     hosts::BENCHMARK,
     faults::outage::BENCHMARK,
     faults::power_cut::BENCHMARK,

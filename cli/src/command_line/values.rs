@@ -41,6 +41,16 @@ pub(crate) fn decimal(text: &str) -> Result<u64, String> {
     decimal_digits(text).map_err(|reason| number_error("ParseUint", text, &reason))
 }
 
+/// Parses Go's durations and whole days into nanoseconds. The result is not negative.
+pub(crate) fn duration_with_days(text: &str) -> Result<i64, &'static str> {
+    const DAY: i64 = 86_400_000_000_000;
+    let nanos = match text.strip_suffix('d') {
+        Some(days) => days.parse().ok().and_then(|days| DAY.checked_mul(days)),
+        None => swarm_template::duration::parse(text).ok(),
+    };
+    nanos.filter(|nanos| *nanos >= 0).ok_or("expected a duration such as 90s, 12h or 3d")
+}
+
 /// Parses a port number. The error is the bare reason, which `--publish` embeds in its own message.
 pub(crate) fn port(text: &str) -> Result<u32, &'static str> {
     decimal_digits::<u16>(text).map(u32::from)

@@ -11,8 +11,6 @@ use swarm_client::go_reason;
 use swarm_types::Nanos;
 use swarm_types::access::{CredentialKind, CredentialRequest, IssuedCredential};
 
-const DAY: Nanos = 86_400_000_000_000;
-
 #[derive(clap::Args, Debug)]
 pub(super) struct CredentialFlags {
     /// Write a file for "docker context import", or "-" for stdout; it holds the client certificate and its key
@@ -97,11 +95,7 @@ impl CredentialFlags {
 }
 
 fn parse_expiry(text: &str) -> Result<Nanos, &'static str> {
-    let nanos = match text.strip_suffix('d') {
-        Some(days) => days.parse().ok().and_then(|days| DAY.checked_mul(days)),
-        None => swarm_template::duration::parse(text).ok(),
-    };
-    nanos.filter(|nanos| *nanos > 0).ok_or("expected a positive duration such as 90d or 12h")
+    values::duration_with_days(text).ok().filter(|nanos| *nanos > 0).ok_or("expected a positive duration such as 90d or 12h")
 }
 
 #[derive(Debug, Clone)]

@@ -2,6 +2,10 @@
 
 use swarm_engine_api::percent_encode;
 
+/// `POST`: Add a channel of alerts under this name.
+pub fn add_alert_channel(id: &str) -> String {
+    format!("/swarm/alerts/{}", percent_encode(id))
+}
 /// `POST`: Declare which node has the data of a volume.
 pub fn adopt_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/adopt", percent_encode(id))
@@ -88,6 +92,8 @@ pub fn inspect_stack_host_access(id: &str) -> String {
 pub fn inspect_user(id: &str) -> String {
     format!("/swarm/users/{}", percent_encode(id))
 }
+/// `GET`: List the channels of alerts, the silences and the last alerts.
+pub const LIST_ALERTS: &str = "/swarm/alerts";
 /// `GET`: Read the audit log.
 pub const LIST_AUDIT_RECORDS: &str = "/swarm/audit";
 /// `GET`: List the volumes of all nodes.
@@ -166,6 +172,10 @@ pub const RECONNECT: &str = "/swarm/reconnect";
 pub const RECORD_BACKUP: &str = "/swarm/backup/saved";
 /// `POST`: Record the node of an imported volume.
 pub const RECORD_VOLUME_IMPORT: &str = "/swarm/volume-imports";
+/// `DELETE`: Remove a channel of alerts.
+pub fn remove_alert_channel(id: &str) -> String {
+    format!("/swarm/alerts/{}", percent_encode(id))
+}
 /// `DELETE`: End all links and sessions of a user.
 pub const REMOVE_SESSIONS: &str = "/swarm/sessions";
 /// `POST`: Remove the objects and the history of a stack in one write.
@@ -212,6 +222,8 @@ pub fn roll_back_stack(id: &str) -> String {
 pub fn rotate_user(id: &str) -> String {
     format!("/swarm/users/{}/rotate", percent_encode(id))
 }
+/// `POST`: Start, replace or end the silence of a subject.
+pub const SILENCE_ALERTS: &str = "/swarm/alert-silences";
 /// `POST`: Plan and start a rebalance.
 pub const START_REBALANCE: &str = "/swarm/rebalance";
 /// `POST`: Start a run of a scheduled job now.
@@ -225,6 +237,10 @@ pub fn start_terminal(id: &str) -> String {
 /// `POST`: Suspend the schedule of a job.
 pub fn suspend_job(id: &str) -> String {
     format!("/swarm/services/{}/suspend", percent_encode(id))
+}
+/// `POST`: Send a test message from the leader to a channel.
+pub fn test_alert_channel(id: &str) -> String {
+    format!("/swarm/alerts/{}/test", percent_encode(id))
 }
 /// `POST`: Change the grants or the quota of a stack.
 pub fn update_stack(id: &str) -> String {

@@ -1,4 +1,4 @@
-//! Answers what is wrong, for the doctor, the web UI, the metrics and the verdict of a deployment.
+//! Answers what is wrong, for the doctor, the web UI, the metrics, the alerts and the verdict of a deployment.
 //!
 //! Invariants:
 //! - `rules/` is the only source of problems, so all clients agree.
@@ -19,6 +19,9 @@ mod observations;
 mod problem;
 mod rules;
 
+mod alerts;
+
+pub use alerts::{AlertTracker, ClockReading, Delivery, Message, NodeChecks, cut_text, describe_alerts, describe_missing_leader};
 pub use observations::{LoginFailure, LoginOwner, Observations};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, health_output};

@@ -17,7 +17,7 @@ pub struct Problem {
     /// The name of the check in `swarm doctor`.
     pub check: String,
     pub severity: Severity,
-    /// The start, as far as the state records it. Otherwise the time at which this manager first listed the problem.
+    /// The start, as far as the state records it, which it does for every alert. Otherwise the time at which this manager first listed the problem.
     pub since: Timestamp,
     /// For example "shop_web runs 1 of 3 tasks".
     pub title: String,
@@ -40,6 +40,12 @@ pub struct Problem {
     /// The doctor's text, if the title adds nothing to it.
     #[serde(skip)]
     pub(crate) message: Option<String>,
+    /// A task starts slowly and has no error.
+    #[serde(skip)]
+    pub(crate) is_slow_start: bool,
+    /// The lines of the doctor, if the check has failed more than once for the object.
+    #[serde(skip)]
+    pub(crate) parts: Vec<Finding>,
 }
 
 impl Problem {
@@ -58,7 +64,33 @@ impl Problem {
         Self { check, severity, since, title, cause, advice, object, node, message: Some(message), ..Self::default() }
     }
 
-    /// Returns the line of `swarm doctor`, without a host name.
+    /// Adds a further failure of the same check for the same object, such as a second disk of a node. The worse one gives the title.
+    pub(crate) fn merge(&mut self, mut other: Self) {
+        let mut parts = if self.parts.is_empty() { vec![self.clone().into_finding()] } else { std::mem::take(&mut self.parts) };
+        parts.push(other.clone().into_finding());
+        if other.severity > self.severity {
+            std::mem::swap(self, &mut other);
+        }
+        let cause = if other.title == self.title { other.cause } else { format!("{}. {}", other.title, other.cause) };
+        for (text, addition) in [(&mut self.cause, cause), (&mut self.advice, other.advice)] {
+            if !text.contains(&addition) {
+                *text = format!("{text} {addition}").trim_start().to_owned();
+            }
+        }
+        self.since = self.since.min(other.since);
+        self.parts = parts;
+    }
+
+    /// Returns the lines of `swarm doctor`, without a host name.
+    #[must_use]
+    pub fn into_findings(self) -> Vec<Finding> {
+        if self.parts.is_empty() {
+            return vec![self.into_finding()];
+        }
+        self.parts.into_iter().map(|part| Finding { since: Some(self.since), ..part }).collect()
+    }
+
+    /// Returns one line for the whole problem.
     #[must_use]
     pub fn into_finding(self) -> Finding {
         let title = self.title.strip_prefix("The ").map_or_else(|| self.title.clone(), |rest| format!("the {rest}"));

@@ -17,6 +17,7 @@ pub enum Kind {
     Volume,
     User,
     Task,
+    Alert,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, schemars::JsonSchema)]

@@ -124,6 +124,7 @@ pub(super) fn add_record(view: &View, request: &ApiRequest, changes: &mut Vec<Ch
     let old = state.get(change.key());
     let new = if let Change::Put { object, .. } = &*change { Some(object) } else { None };
     let (object, stack) = new.or(old.as_ref()).map(name_and_stack).unwrap_or_default();
+    let object = if change.key() == Key::AlertSettings { &request.target } else { object };
     let detail = if detail.is_empty() { new.map(|new| describe_change(old.as_ref(), new)).unwrap_or_default() } else { detail };
     let record = AuditRecord { object: object.to_owned(), stack: stack.unwrap_or_default().to_owned(), detail, ..record };
     changes.push(to_change(record));

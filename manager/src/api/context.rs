@@ -57,7 +57,7 @@ pub struct ForwardError {
 pub struct Context {
     pub(super) store: Store,
     pub(super) forward: Arc<dyn Forwarder>,
-    pub(super) node_id: NodeId,
+    pub(crate) node_id: NodeId,
     /// Serializes writes of services with fixed published ports or routes, and of the proxy's settings. Each depends on all services.
     pub(super) ports_lock: Arc<Mutex<()>>,
     /// Serializes network creation. Each creation depends on all networks.

@@ -6,7 +6,7 @@
 use super::{
     ApiError::PageNotFound,
     Context,
-    cluster::{self, audit_log, backup, doctor, events, survey::LEADER_FAULTS_PATH},
+    cluster::{self, alerts, audit_log, backup, doctor, events, survey::LEADER_FAULTS_PATH},
     networks::{self, diagnose},
     nodes::{self, rebalance},
     payloads, registries,
@@ -109,6 +109,20 @@ declare_endpoints! {
     /// Append a record to the audit log. The managers store logins, execs and refusals this way. The API port serves it to no user.
     endpoint("POST", AUDIT_RECORDS_PATH, "audit.append", Cluster, Write(|c, r| audit_log::append(c, r).boxed()))
         => append_audit_record(AuditRecord) -> 200;
+    /// List the channels of alerts, the silences and the last alerts. Serves `swarm alert ls`. The response has no URLs.
+    endpoint("GET", "/swarm/alerts", "alert.list", Cluster, Read(alerts::list)) => list_alerts() -> 200 AlertStatus;
+    /// Add a channel of alerts under this name.
+    endpoint("POST", "/swarm/alerts/{id}", "alert.add", Cluster, Write(|c, r| alerts::add(c, r).boxed()))
+        => add_alert_channel(AlertChannelCreate) -> 201 AlertChannel;
+    /// Send a test message from the leader to a channel. A failed delivery gets status 502.
+    endpoint("POST", "/swarm/alerts/{id}/test", "alert.test", Cluster, LeaderFanOutRead(|_, r, v| alerts::test(r, v).boxed()))
+        => test_alert_channel() -> 200;
+    /// Remove a channel of alerts.
+    endpoint("DELETE", "/swarm/alerts/{id}", "alert.remove", Cluster, Write(|c, r| alerts::remove(c, r).boxed()))
+        => remove_alert_channel() -> 204;
+    /// Start, replace or end the silence of a subject.
+    endpoint("POST", "/swarm/alert-silences", "alert.silence", Cluster, Write(|c, r| alerts::silence(c, r).boxed()))
+        => silence_alerts(SilenceRequest) -> 200 Silence;
     /// List on which nodes the slots have their local volumes. Serves `swarm node drain` and `swarm service inspect --pretty`.
     /// - `node`: Selects the volumes on this node.
     /// - `service`: Selects the slots of this service.

@@ -44,6 +44,7 @@ mod volumes;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cluster::alerts::survey_for_alerts;
 pub use cluster::cluster_info;
 pub(crate) use cluster::survey::ClusterSurvey;
 pub(crate) use context::ControllerFailures;
@@ -56,3 +57,4 @@ pub(crate) use stack_policy::enforce as enforce_stack_policy;
 pub(crate) use stacks::step::advance_stack;
 pub use status::ApiError;
 pub(crate) use users::credentials::ensure_user_ca;
+pub(crate) use users::sessions::ui_origin;

@@ -5,6 +5,7 @@
 
 pub(crate) mod driver;
 
+pub(crate) mod alerts;
 pub(crate) mod autoscaler;
 mod canaries;
 pub(crate) mod certificates;
@@ -55,6 +56,8 @@ impl Dependencies {
         start.run(|it, _| image_manifests::ImageManifests::new(it.context.clone()));
         start.run(|_, _| root_rotation::RootRotation);
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
+        start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
+        loops.spawn("alert of a missing leader", crate::alerts::report_missing_leader(store.clone(), self.context.node_id));
     }
 }
 

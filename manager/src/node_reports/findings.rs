@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use swarm_health::NodeChecks;
 use swarm_state::{Node, State, Table};
 use swarm_types::{Finding, NodeDiagnosis, NodeState, Severity, limits::truncate_status_text};
 use tokio::time::Instant;
@@ -63,6 +64,12 @@ impl FindingsCache {
         Arc::clone(&cached.findings)
     }
 
+    pub(crate) fn describe(&self) -> NodeChecks {
+        let state = self.store.state();
+        let has_results = self.cached.lock().expect("the lock is not poisoned").has_recent_results(&state);
+        NodeChecks { has_results, pause: stretch(Duration::ZERO, &state) }
+    }
+
     async fn refresh(self: Arc<Self>, nodes: Vec<Arc<Node>>) {
         let findings = select_findings(&nodes, (self.run_checks)().await);
         let refreshed = CachedFindings { findings, nodes, refreshed_at: Some(Instant::now()), ..CachedFindings::default() };
@@ -77,12 +84,18 @@ impl CachedFindings {
             [] => PAUSE,
             _ => PAUSE_WITH_FINDINGS,
         };
+        // A channel with a short wait needs results as fast.
+        let pause = state.alerts().shortest_wait().map_or(pause, |wait| pause.min(wait.max(PAUSE_AFTER_CHANGE)));
         !self.is_refreshing && self.refreshed_at.is_none_or(|at| at.elapsed() >= stretch(pause, state))
+    }
+
+    fn has_recent_results(&self, state: &State) -> bool {
+        self.refreshed_at.is_some_and(|at| at.elapsed() <= 2 * stretch(PAUSE, state))
     }
 
     /// Drops the findings from before a time without readers, and those that a change of a node may have resolved.
     fn drop_outdated(&mut self, state: &State) {
-        if self.refreshed_at.is_some_and(|at| at.elapsed() > 2 * stretch(PAUSE, state)) {
+        if !self.has_recent_results(state) {
             self.retain(|_| false);
         }
         let version = state.changed(Table::Nodes);

@@ -3,10 +3,10 @@
   import { capitalize } from "../lib/format";
 
   const TONES = {
-    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create", "scheduled", "moved"],
+    good: ["healthy", "running", "ready", "allowed", "connected", "succeeded", "done", "create", "scheduled", "moved", "resolved"],
     busy: ["updating", "starting", "stopping", "connecting", "deploying", "rolling back", "canary", "update", "moving"],
-    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended", "left behind"],
-    bad: ["down", "failed", "lost", "outdated", "unreachable", "disconnected", "denied", "remove", "timed-out"],
+    warn: ["degraded", "waiting", "drain", "pause", "unknown", "rolled back", "skipped", "suspended", "left behind", "warning"],
+    bad: ["down", "failed", "lost", "outdated", "unreachable", "disconnected", "denied", "remove", "timed-out", "error"],
   };
   const WORDS: Record<string, string> = { drain: "drained", pause: "paused", "timed-out": "timed out" };
 

@@ -1,5 +1,6 @@
 // Lists the screens. To add one, add a row here and a component in `pages/`.
 
+import Bell from "@lucide/svelte/icons/bell";
 import Box from "@lucide/svelte/icons/box";
 import Database from "@lucide/svelte/icons/database";
 import FileText from "@lucide/svelte/icons/file-text";
@@ -32,6 +33,7 @@ interface Section {
 export const SECTIONS: Section[] = [
   { path: "", title: "Overview", icon: Gauge, page: async () => ({ default: Overview }) },
   { path: "map", title: "Cluster map", icon: LayoutGrid, page: () => import("../pages/ClusterMap.svelte") },
+  { path: "alerts", title: "Alerts", icon: Bell, right: "cluster", page: () => import("../pages/Alerts.svelte") },
   { path: "stacks", title: "Stacks", icon: Layers, group: "Workloads", page: () => import("../pages/Stacks.svelte") },
   { path: "services", title: "Services", icon: Box, page: () => import("../pages/Services.svelte") },
   { path: "routes", title: "Routes", icon: Globe, page: () => import("../pages/Routes.svelte") },

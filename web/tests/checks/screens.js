@@ -9,6 +9,8 @@ export default async function ({ logIn, checkAccessibility }) {
   await swarm("registry login --username robot --password-stdin localhost:1", { input: "password" });
   await swarm("network create --driver overlay shop-net");
   await swarm("user create olga --role operator --stack shop --token");
+  await swarm("alert add night https://hooks.example.com/token --after 1h");
+  await swarm("alert silence --for 1h");
   const objects = "--secret shop-key --config shop-settings --network shop-net --mount source=shop-data,target=/data";
   await createService("shop_web", `${objects} --route shop.example.com:8080 swarm-test/sleep`);
   const [task] = await runningTasks("shop_web", 1);
@@ -24,6 +26,7 @@ export default async function ({ logIn, checkAccessibility }) {
   const screens = {
     "": "shop_web",
     map: task.Name,
+    alerts: "hooks.example.com",
     stacks: "shop",
     "stacks/shop": "shop_web",
     "stacks/shop/logs": "started",
@@ -58,6 +61,7 @@ export default async function ({ logIn, checkAccessibility }) {
     await see(page.getByRole("main"), text);
     await checkAccessibility(page);
   }
+  await swarm("alert rm night");
 }
 
 async function searchByKeyboard(page, shortcut, text, title) {

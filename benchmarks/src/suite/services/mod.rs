@@ -1,5 +1,6 @@
 //! The benchmarks of commands on services and stacks.
 
+pub(super) mod alerts;
 pub(super) mod autoscale;
 pub(super) mod create;
 pub(super) mod deploy;

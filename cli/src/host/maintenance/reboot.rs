@@ -13,11 +13,9 @@ use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::wait::{require, wait_for};
 use std::time::Duration;
-use swarm_hosts::maintenance::{
-    DrainPolicy, Member, REBOOT_LABEL, RebootRecord, RoleOrder, check_restart, check_restarts, select_members, sort_members,
-};
+use swarm_hosts::maintenance::{DrainPolicy, Member, RebootRecord, RoleOrder, check_restart, check_restarts, select_members, sort_members};
 use swarm_hosts::{Host, for_each_host};
-use swarm_types::{Availability, NodeId};
+use swarm_types::{Availability, NodeId, REBOOT_LABEL};
 
 /// The timer lets the script report its result before sshd stops. A repeated run may find the host already shutting down.
 const REBOOT_SCRIPT: &str = r#"systemd-run --quiet --on-active=2 --timer-property=AccuracySec=100ms systemctl reboot ||

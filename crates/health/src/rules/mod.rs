@@ -1,5 +1,6 @@
 //! Lists what is wrong now, with causes and advice.
 
+mod alerts;
 mod data;
 mod deployment;
 pub(crate) mod nodes;
@@ -9,9 +10,13 @@ mod service;
 mod users;
 mod workloads;
 
-use crate::{observations::Observations, problem::Problem, reference::NaturalOrder};
+use crate::{
+    observations::Observations,
+    problem::Problem,
+    reference::{Kind, NaturalOrder},
+};
 use std::{cmp::Reverse, collections::BTreeMap};
-use swarm_state::{Node, Service};
+use swarm_state::{Node, Service, State};
 use swarm_types::Finding;
 
 /// Each rule with the name of its check. A finding keeps its own name. Nodes come first, because they often cause the other problems.
@@ -29,6 +34,7 @@ const RULES: &[(&str, Rule)] = &[
     ("autoscale", Rule::Service(workloads::check_autoscaling)),
     ("deployment", Rule::Cluster(deployment::check_deployments)),
     ("route", Rule::Cluster(routes::check_routes)),
+    ("alert", Rule::Cluster(alerts::check_channels)),
 ];
 
 enum Rule {
@@ -39,14 +45,14 @@ enum Rule {
     Service(fn(&Observations<'_>, &Service) -> Option<Problem>),
 }
 
-/// Returns the errors first.
+/// Returns one problem for each check and object, errors first.
 #[must_use]
 pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
     let view = inputs.view;
     let mut services = view.services();
     services.sort_by_key(|&service| NaturalOrder(&service.current.spec.name));
-    let mut counts = BTreeMap::<String, usize>::new();
-    let mut problems = Vec::new();
+    let mut positions = BTreeMap::new();
+    let mut problems = Vec::<Problem>::new();
     for (check, rule) in RULES {
         let found = match rule {
             Rule::Cluster(find) => find(inputs),
@@ -54,13 +60,28 @@ pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
             Rule::Service(find) => services.iter().filter_map(|service| find(inputs, service)).collect(),
         };
         for problem in found {
-            let check = if problem.check.is_empty() { (*check).to_owned() } else { problem.check };
-            let key = format!("{check}/{}", problem.object.as_ref().map_or("cluster", |object| &object.id));
-            // One check may fail twice, for example on two disks of a node.
-            let count = *counts.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
-            problems.push(Problem { key: if count == 1 { key } else { format!("{key}/{count}") }, check, ..problem });
+            let problem = identify(&view.state, check, problem);
+            let position = *positions.entry(problem.key.clone()).or_insert(problems.len());
+            match problems.get_mut(position) {
+                Some(first) => first.merge(problem),
+                None => problems.push(problem),
+            }
         }
     }
     problems.sort_by_key(|problem| Reverse(problem.severity));
     problems
+}
+
+/// Sets the check and the key. The start of an alert is stored, so it is the same on all managers.
+fn identify(state: &State, check: &str, problem: Problem) -> Problem {
+    let check = if problem.check.is_empty() { check.to_owned() } else { problem.check };
+    let key = match (&problem.object, problem.service) {
+        // Services of several stacks may have routes for one host.
+        (Some(object), Some(service)) if object.kind == Kind::Route => format!("{check}/{}/{service}", object.id),
+        (Some(object), _) => format!("{check}/{}", object.id),
+        (None, _) => format!("{check}/cluster"),
+    };
+    let alert = state.alerts().log().and_then(|log| log.open.get(&key)).filter(|open| open.api.ended_at.is_none());
+    let since = alert.map_or(problem.since, |open| problem.since.min(open.api.since));
+    Problem { key, check, since, ..problem }
 }

@@ -66,6 +66,7 @@ fn describe_fault(inputs: &Observations<'_>, service: &Service, tally: &ServiceT
         severity: if lacks_tasks && *kind != FaultKind::Slow { Severity::Error } else { Severity::Warning },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
+        is_slow_start: *kind == FaultKind::Slow,
         suggests_rollback: task.spec == service.current.template && tally.lost_node.is_none() && has_recent_update(inputs, service),
         ..Problem::of_service(service, since, title, format!("{} {context}", reason.to_sentence(inputs.view)).trim(), &advice)
     }

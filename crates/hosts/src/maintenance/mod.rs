@@ -7,5 +7,5 @@ mod versions;
 
 pub use drain::{DrainEffects, DrainOutcome, DrainPolicy, TaskMove};
 pub use members::{Member, MemberError, RoleOrder, check_removal, check_restart, check_restarts, select_members, sort_members};
-pub use reboot::{REBOOT_LABEL, RebootRecord, check_other_reboots};
+pub use reboot::{RebootRecord, check_other_reboots};
 pub use versions::{HostVersion, VersionError, plan_upgrade};

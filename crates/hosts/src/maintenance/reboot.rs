@@ -2,9 +2,7 @@
 
 use super::members::{Member, MemberError};
 use std::fmt;
-use swarm_types::{Availability, NodeId};
-
-pub const REBOOT_LABEL: &str = "swarm.reboot";
+use swarm_types::{Availability, NodeId, REBOOT_LABEL};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RebootRecord {

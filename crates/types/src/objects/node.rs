@@ -3,6 +3,9 @@
 use crate::{Labels, NodeId, Timestamp, Version, is_default, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 
+/// The label of a node in which `swarm host reboot` records its progress.
+pub const REBOOT_LABEL: &str = "swarm.reboot";
+
 text_enum! {
     #[derive(Default)]
     Role as "Role" {

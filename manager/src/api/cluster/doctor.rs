@@ -25,7 +25,8 @@ const CONTROLLER_GRACE: Duration = Duration::from_secs(30);
 const ROOT_DAYS_MIN: u64 = 90;
 
 impl ClusterSurvey {
-    /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run their checks only while the API port is on.
+    /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run their checks only for the API port
+    /// and for alerts.
     pub(crate) fn list_problems(&self, context: &Context, view: &View) -> Vec<Problem> {
         let is_responsive = |node: &Node| node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive;
         let is_current = |finding: &&Finding| match finding.check.as_str() {
@@ -33,7 +34,8 @@ impl ClusterSurvey {
             "manager-path" if self.peers.iter().any(|peer| peer.reachable == Some(false)) => false,
             _ => finding.node_id.and_then(|id| view.state.node(id)).is_some_and(|node| is_responsive(node)),
         };
-        let cached = (view.principal.is_cluster_admin() && view.state.api_port().is_some()).then(|| context.findings.current());
+        let has_readers = view.state.api_port().is_some() || view.state.alerts().shortest_wait().is_some();
+        let cached = (view.principal.is_cluster_admin() && has_readers).then(|| context.findings.current());
         self.evaluate(context, view, &mut cached.unwrap_or_default().iter().filter(is_current).cloned().collect())
     }
 
@@ -91,7 +93,7 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
     findings.extend(problems.iter().all(|it| it.check != Finding::TASKS).then(|| Finding::ok(Finding::TASKS, "no service has a fault")));
     for problem in problems {
         let hostname = problem.node.and_then(|id| view.state.node(id)).map(|node| node.api.description.hostname.clone());
-        findings.push(Finding { hostname: hostname.unwrap_or_default(), ..problem.into_finding() });
+        findings.extend(problem.into_findings().into_iter().map(|line| Finding { hostname: hostname.clone().unwrap_or_default(), ..line }));
     }
     json(StatusCode::OK, &findings)
 }

@@ -1,6 +1,7 @@
 //! Handles the endpoints of the cluster object.
 
 pub(super) mod admission;
+pub(super) mod alerts;
 pub(super) mod api_port;
 pub(super) mod audit_log;
 pub(super) mod backup;

@@ -7,13 +7,14 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_engine_api::Query;
-use swarm_health::Problem;
+use swarm_health::{Problem, describe_alerts};
 use swarm_summary::{
     ClusterUsage, Inputs, Kind, ManagerState, Page, Parameters, Reference, UsageSummary, VolumePage, drain, lists, map, nodes, overview,
     problems, search, services, stacks, tasks,
 };
 use swarm_types::{
-    access::{AuditRecord, User},
+    access::{AuditRecord, Right, User},
+    alerts::AlertStatus,
     deploy::Revision,
 };
 
@@ -77,6 +78,11 @@ declare_summaries! {
     usage: UsageSummary = usage.history.summarize(view, parameters)?;
     /// Sort keys: name, service, expiry. Filters: `stack`, `service`.
     routes: lists::RoutePage = lists::routes(view, parameters, &survey.routes)?;
+    /// The channels, the silences and the last alerts. Needs the right `cluster`.
+    alerts: AlertStatus = {
+        view.principal.require(Right::Cluster)?;
+        describe_alerts(&view.state, survey.now)
+    };
     /// Sort keys: name, role. Needs the right `users`.
     users: Page<User> = lists::users(view, parameters)?;
     /// Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`.

@@ -75,6 +75,13 @@ pub(crate) async fn create_link(context: &Context, request: &ApiRequest) -> ApiR
     commit(context, request, plan_write).await
 }
 
+/// Returns the preferred address of the web UI as the start of a URL, or `None` while the API port is off.
+pub(crate) fn ui_origin(store: &crate::store::Store) -> Option<String> {
+    let state = store.state();
+    state.api_port()?;
+    proxy_address(&state).or_else(|| port_addresses(store).into_iter().next()).map(|address| format!("https://{address}"))
+}
+
 fn proxy_address(state: &State) -> Option<String> {
     let host = state.ui_host()?;
     let port = state.proxy()?.https_port;

@@ -34,6 +34,11 @@ const EXPECTATIONS: &str = "
     POST /swarm/backup/saved root 200 403
     GET /swarm/audit admin 200 200
     POST /swarm/audit/records none 403 403
+    GET /swarm/alerts root 200 403
+    POST /swarm/alerts/{id} root 400 403
+    POST /swarm/alerts/{id}/test root 404 403
+    DELETE /swarm/alerts/{id} root 404 403
+    POST /swarm/alert-silences root 400 403
     GET /swarm/volume-uses viewer 200 200
     GET /swarm/volume-moves root 200 403
     POST /swarm/volumes/{id}/move root 404 403

@@ -1,0 +1,246 @@
+//! Follows the problems over time, and decides which deliveries are due.
+//!
+//! A *change* is what a channel has not received yet: a problem, its higher severity, a reminder or its end. A message is due when a change
+//! has lasted for the wait of the channel. It carries all changes that have lasted for half of that wait, and a younger change holds it back
+//! for at most another half. So the consequences of one fault share a message.
+
+use super::candidate::{Candidate, is_ready};
+use crate::Problem;
+use std::{collections::BTreeMap, time::Duration};
+use swarm_state::{AlertLog, Notice, OpenAlert, State};
+use swarm_types::{
+    AlertChannelId, Severity, Timestamp,
+    alerts::{Alert, AlertChannel, ChannelFailure, ChannelKind},
+};
+
+const ERROR_REMINDER: Duration = Duration::from_secs(6 * 3600);
+/// Many warnings stand for long, such as that of two managers.
+const WARNING_REMINDER: Duration = Duration::from_secs(7 * 86_400);
+/// Bounds the size of the log. Further problems wait until an alert closes, errors first.
+const OPEN_MAX: usize = 2000;
+const CLOSED_MAX: usize = 100;
+/// The first retry follows after half of the channel's wait, and at the latest after this time.
+const FIRST_RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// The waits use the monotonic clock, so that a step of the wall clock sends nothing early.
+#[derive(Debug, Clone, Copy)]
+pub struct ClockReading {
+    pub wall: Timestamp,
+    pub monotonic: Duration,
+}
+
+/// Describes the results of the checks that run on the nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeChecks {
+    /// A new leader has no results, so it cannot tell that a problem of a node has ended.
+    pub has_results: bool,
+    /// The shortest time between two runs that the size of the cluster allows.
+    pub pause: Duration,
+}
+
+/// One message to send. [`AlertTracker::record_result`] must receive its result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Delivery {
+    pub channel: AlertChannelId,
+    /// Empty for a heartbeat.
+    pub alerts: Vec<Alert>,
+}
+
+#[derive(Default)]
+pub struct AlertTracker {
+    log: AlertLog,
+    /// The texts of an alert change often, so they alone cause no write.
+    is_unsaved: bool,
+    skips_heartbeats: bool,
+    candidates: BTreeMap<String, Candidate>,
+    /// The first survey without the problem, for each open alert that has none.
+    absences: BTreeMap<String, ClockReading>,
+    channels: BTreeMap<AlertChannelId, ChannelProgress>,
+}
+
+#[derive(Default)]
+struct ChannelProgress {
+    /// The alerts of the open delivery.
+    sending: Option<Vec<Alert>>,
+    not_before: Duration,
+}
+
+impl AlertTracker {
+    /// Continues the stored log. The waits begin again.
+    #[must_use]
+    pub fn resume(state: &State) -> Self {
+        Self { log: state.alerts().log().cloned().unwrap_or_default(), ..Self::default() }
+    }
+
+    /// For a manager that does not lead. A heartbeat proves that the cluster has a leader.
+    #[must_use]
+    pub fn without_heartbeats() -> Self {
+        Self { skips_heartbeats: true, ..Self::default() }
+    }
+
+    /// Takes all current problems, errors first, and returns the deliveries that are due.
+    pub fn plan(&mut self, state: &State, problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) -> Vec<Delivery> {
+        self.forget_removed_channels(state);
+        self.observe(state, problems, checks, clock);
+        self.close_alerts(state, clock);
+        let skipped = self.skips_heartbeats.then_some(ChannelKind::Heartbeat);
+        let channels = state.alerts().channels().filter(|channel| Some(channel.api.kind) != skipped);
+        channels.filter_map(|channel| self.plan_delivery(&channel.api, clock)).collect()
+    }
+
+    /// After a failure the changes stay due, and the retries slow down.
+    pub fn record_result(&mut self, channel: &AlertChannel, result: Result<(), String>, clock: ClockReading) {
+        let Some(progress) = self.channels.get_mut(&channel.id) else { return };
+        let alerts = progress.sending.take().unwrap_or_default();
+        if let Err(error) = result {
+            let since = self.log.failures.get(&channel.id).map_or(clock.wall, |failure| failure.since);
+            if channel.kind != ChannelKind::Heartbeat {
+                let first_retry = (channel.wait() / 2).min(FIRST_RETRY_MAX);
+                progress.not_before = clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
+            }
+            let failure = ChannelFailure { since, error };
+            self.is_unsaved |= self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
+            return;
+        }
+        self.is_unsaved |= self.log.failures.remove(&channel.id).is_some() || !alerts.is_empty();
+        for alert in alerts {
+            let Some(open) = self.log.open.get_mut(&alert.key) else { continue };
+            let earlier = open.notices.remove(&channel.id).map(|notice| notice.severity).unwrap_or_default();
+            if alert.ended_at.is_none() {
+                open.notices.insert(channel.id, Notice { at: clock.wall, severity: alert.severity.max(earlier) });
+            }
+        }
+    }
+
+    /// Returns the log if it has changed since [`Self::mark_saved`].
+    #[must_use]
+    pub fn unsaved_log(&self) -> Option<&AlertLog> {
+        self.is_unsaved.then_some(&self.log)
+    }
+
+    pub fn mark_saved(&mut self) {
+        self.is_unsaved = false;
+    }
+
+    #[must_use]
+    pub fn has_open_alerts(&self) -> bool {
+        !self.log.open.is_empty()
+    }
+
+    fn forget_removed_channels(&mut self, state: &State) {
+        let exists = |id: &AlertChannelId| state.alerts().channels().any(|channel| channel.api.id == *id);
+        self.channels.retain(|id, _| exists(id));
+        self.log.failures.retain(|id, _| exists(id));
+        self.log.open.values_mut().for_each(|open| open.notices.retain(|id, _| exists(id)));
+        // Without a channel the leader no longer follows the problems, so it cannot tell when they end.
+        if state.alerts().shortest_wait().is_none() && self.has_open_alerts() {
+            self.log.open.clear();
+            self.is_unsaved = true;
+        }
+    }
+
+    fn observe(&mut self, state: &State, problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) {
+        let earlier = std::mem::take(&mut self.candidates);
+        let Some(wait) = state.alerts().shortest_wait() else { return };
+        for problem in problems {
+            let mut candidate = Candidate::new(state, problem, checks, clock.wall, clock.monotonic);
+            let key = candidate.alert.key.clone();
+            if let Some(earlier) = earlier.get(&key) {
+                candidate.listed_since = earlier.listed_since;
+                candidate.error_since = candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
+            }
+            if let Some(open) = self.log.open.get_mut(&key) {
+                self.is_unsaved |= open.api.ended_at.is_some();
+                candidate.alert.since = candidate.alert.since.min(open.api.since);
+                open.api = candidate.alert.clone();
+            } else if candidate.unexpected_for(clock.monotonic - candidate.listed_since, wait) >= Some(wait) {
+                self.is_unsaved |= open_alert(&mut self.log, &candidate);
+            }
+            self.candidates.insert(key, candidate);
+        }
+        // A node that is not ready reports nothing, which does not end its problems.
+        let is_observable =
+            |open: &OpenAlert| open.node.and_then(|id| state.node(id)).is_none_or(|node| checks.has_results && is_ready(node));
+        let absent = self.log.open.iter().filter(|(key, open)| !self.candidates.contains_key(*key) && is_observable(open));
+        self.absences = absent.map(|(key, _)| (key.clone(), self.absences.get(key).copied().unwrap_or(clock))).collect();
+    }
+
+    fn close_alerts(&mut self, state: &State, clock: ClockReading) {
+        let wait = state.alerts().shortest_wait().unwrap_or_default();
+        for (key, absence) in &self.absences {
+            let Some(open) = self.log.open.get_mut(key).filter(|_| clock.monotonic - absence.monotonic >= wait) else { continue };
+            self.is_unsaved |= open.api.ended_at.is_none();
+            open.api.ended_at.get_or_insert(absence.wall);
+            let mut sending = self.channels.values().flat_map(|progress| progress.sending.iter().flatten());
+            if open.notices.is_empty() && sending.all(|alert| alert.key != *key) {
+                self.log.closed.extend(self.log.open.remove(key).map(|open| open.api));
+                self.is_unsaved = true;
+            }
+        }
+        self.log.closed.drain(..self.log.closed.len().saturating_sub(CLOSED_MAX));
+    }
+
+    fn plan_delivery(&mut self, channel: &AlertChannel, clock: ClockReading) -> Option<Delivery> {
+        let progress = self.channels.entry(channel.id).or_default();
+        if progress.sending.is_some() || clock.monotonic < progress.not_before {
+            return None;
+        }
+        let alerts = if channel.kind == ChannelKind::Heartbeat {
+            progress.not_before = clock.monotonic + channel.wait();
+            Vec::new()
+        } else {
+            Some(self.collect_due_alerts(channel, clock)).filter(|alerts| !alerts.is_empty())?
+        };
+        self.channels.entry(channel.id).or_default().sending = Some(alerts.clone());
+        Some(Delivery { channel: channel.id, alerts })
+    }
+
+    fn collect_due_alerts(&mut self, channel: &AlertChannel, clock: ClockReading) -> Vec<Alert> {
+        let wait = channel.wait();
+        let changes = self.list_changes(channel, clock);
+        let ages = changes.iter().map(|(age, _)| *age);
+        let is_collecting = ages.clone().any(|age| age < wait / 2);
+        if ages.max() < Some(if is_collecting { wait + wait / 2 } else { wait }) {
+            return Vec::new();
+        }
+        let mut alerts: Vec<_> = changes.into_iter().filter(|(age, _)| *age >= wait / 2).map(|(_, alert)| alert).collect();
+        alerts.retain(|alert| match self.candidates.get(&alert.key) {
+            Some(candidate) if !self.log.open.contains_key(&alert.key) => {
+                let is_opened = open_alert(&mut self.log, candidate);
+                self.is_unsaved |= is_opened;
+                is_opened
+            }
+            _ => true,
+        });
+        alerts
+    }
+
+    /// Returns each change with the time for which it has lasted. A silence holds back no end.
+    fn list_changes(&self, channel: &AlertChannel, clock: ClockReading) -> Vec<(Duration, Alert)> {
+        let notice_of = |key: &str| self.log.open.get(key)?.notices.get(&channel.id);
+        let firing = self.candidates.values().filter(|candidate| candidate.is_for(channel) && !candidate.is_silenced).filter_map(|it| {
+            let reminder = if it.alert.severity == Severity::Error { ERROR_REMINDER } else { WARNING_REMINDER };
+            let listed_for = match (notice_of(&it.alert.key), it.error_since) {
+                (None, _) => clock.monotonic - it.listed_since,
+                (Some(notice), Some(since)) if notice.severity < Severity::Error => clock.monotonic - since,
+                (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,
+            };
+            Some((it.unexpected_for(listed_for, channel.wait())?, it.alert.clone()))
+        });
+        let ended = self.absences.iter().filter(|(key, _)| notice_of(key).is_some()).filter_map(|(key, absence)| {
+            Some((clock.monotonic - absence.monotonic, Alert { ended_at: Some(absence.wall), ..self.log.open.get(key)?.api.clone() }))
+        });
+        firing.chain(ended).collect()
+    }
+}
+
+/// Returns `false` if the log is full.
+fn open_alert(log: &mut AlertLog, candidate: &Candidate) -> bool {
+    let has_room = log.open.len() < OPEN_MAX;
+    if has_room {
+        let open = OpenAlert { api: candidate.alert.clone(), node: candidate.node, notices: BTreeMap::new() };
+        log.open.insert(candidate.alert.key.clone(), open);
+    }
+    has_room
+}

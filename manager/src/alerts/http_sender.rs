@@ -1,0 +1,61 @@
+//! Sends one HTTP request of a channel.
+
+use super::destination::InvalidDestination;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use http::{Method, Request, Uri, header};
+use http_body_util::Full;
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use rustls::{ClientConfig, RootCertStore};
+use std::sync::Arc;
+use swarm_engine_api::decode_path;
+use tower::BoxError;
+use url::{Position, Url};
+
+pub(super) struct HttpTarget {
+    uri: Uri,
+    /// The login of the URL, as the value of the header.
+    authorization: Option<String>,
+}
+
+impl HttpTarget {
+    pub(super) fn parse(url: &Url) -> Result<Self, InvalidDestination> {
+        let uri = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
+        let authorization =
+            parse_login(url)?.map(|(user, password)| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))));
+        Ok(Self { uri: uri.parse().map_err(|_| InvalidDestination::Syntax)?, authorization })
+    }
+
+    /// Posts the body, or sends a `GET` without one.
+    pub(super) async fn send(&self, body: Option<serde_json::Value>) -> Result<(), BoxError> {
+        let mut roots = RootCertStore::empty();
+        if self.uri.scheme_str() == Some("https") {
+            roots.add_parsable_certificates(crate::blocking::run(rustls_native_certs::load_native_certs).await?.certs);
+            if roots.is_empty() {
+                return Err("the manager has no root certificates: install the package ca-certificates".into());
+            }
+        }
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let tls = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let mut request = Request::get(&self.uri).header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+        if body.is_some() {
+            request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/json");
+        }
+        let request = request.body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
+        let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
+        let status = client.request(request).await?.status();
+        if status.is_success() { Ok(()) } else { Err(format!("the response has the status {status}").into()) }
+    }
+}
+
+/// Returns the user and the password.
+pub(super) fn parse_login(url: &Url) -> Result<Option<(String, String)>, InvalidDestination> {
+    let [user, password] = [url.username(), url.password().unwrap_or_default()].map(decode_path);
+    let login = user.zip(password).ok_or(InvalidDestination::Syntax)?;
+    Ok(Some(login).filter(|(user, password)| !user.is_empty() || !password.is_empty()))
+}

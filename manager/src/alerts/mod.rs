@@ -1,0 +1,15 @@
+//! Delivers the alerts that `crates/health` finds due. `controllers/alerts.rs` does so on the leader, and `missing_leader.rs` without one.
+//!
+//! Invariants:
+//! - No error and no log line has more of a URL than its host.
+//! - A request follows no redirect, and the body of its response is never read.
+
+mod destination;
+mod http_sender;
+mod mail_sender;
+mod missing_leader;
+mod notifier;
+
+pub(crate) use destination::{Destination, deliver};
+pub(crate) use missing_leader::report_missing_leader;
+pub(crate) use notifier::{Notifier, survey_interval};

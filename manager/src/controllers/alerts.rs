@@ -1,0 +1,56 @@
+//! Surveys the problems while a channel exists, sends what is due, and stores what the channels have received.
+//!
+//! The surveys follow a timer and not the log, so a busy cluster costs no more than an idle one. A failed write delays no message.
+
+use super::driver::{Controller, LeaderTerm, PassResult};
+use crate::{
+    alerts::{Notifier, survey_interval},
+    api::{Context, survey_for_alerts, ui_origin},
+};
+use std::{sync::Arc, time::Duration};
+use swarm_health::AlertTracker;
+use swarm_state::{AlertLog, Batch, Change, Event, Key, Object};
+use swarm_types::Actor;
+use tokio::time::Instant;
+
+pub(crate) struct Alerts {
+    context: Context,
+    notifier: Notifier,
+    surveyed_at: Option<Instant>,
+}
+
+impl Alerts {
+    pub(crate) fn new(context: Context, term: &LeaderTerm) -> Self {
+        Self { context, notifier: Notifier::new(AlertTracker::resume(&term.store.state())), surveyed_at: None }
+    }
+}
+
+impl Controller for Alerts {
+    const NAME: &str = "alerts";
+
+    fn wakes_on(&self, event: &Event) -> bool {
+        event.key == Key::AlertSettings
+    }
+
+    async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
+        let state = term.store.state();
+        let interval = survey_interval(&state);
+        if self.surveyed_at.is_none_or(|at| at.elapsed() >= interval.unwrap_or(Duration::ZERO)) {
+            self.surveyed_at = Some(Instant::now());
+            let (problems, checks) = survey_for_alerts(&self.context, &state);
+            self.notifier.notify(&state, problems, checks, ui_origin(&term.store).as_deref());
+        }
+        let version = state.version(Key::AlertLog).unwrap_or_default();
+        drop(state);
+        if let Some(log) = self.notifier.tracker.unsaved_log() {
+            let changes = vec![Change::update(Object::AlertLog(Arc::new(AlertLog { version, ..log.clone() })))];
+            term.store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await?;
+            self.notifier.tracker.mark_saved();
+        }
+        Ok(interval.zip(self.surveyed_at).map(|(interval, at)| interval.saturating_sub(at.elapsed())))
+    }
+
+    async fn wait_for_job(&mut self) {
+        self.notifier.wait_for_delivery().await;
+    }
+}
