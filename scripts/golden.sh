@@ -88,6 +88,8 @@ swarm user create ci --role deployer --stack shop --output "$scratch/ci.tar"
 swarm stack grant shop --image swarm-test/sleep --host shop.localhost --port 8090-8099 --bind /srv/shop:ro
 swarm stack quota shop --replicas 20 --memory 8G --default-memory 64M
 swarm ui --user ci >/dev/null
+# Nothing listens there, so the log of alerts gets a failure.
+swarm alert add watcher http://127.0.0.1:9/ --heartbeat
 cat >"$scratch/shop.yml" <<'END'
 services:
   migrate:

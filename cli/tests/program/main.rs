@@ -1,5 +1,6 @@
 //! Runs the `swarm` binary against a fake daemon.
 
+mod alerts;
 mod backup;
 mod command_line;
 mod commands;

@@ -18,7 +18,7 @@ async function checkViewer(page, task) {
   await visit(page, "services/bank_vault");
   await see(page, task.Name);
   await expectAbsent(page, "button", ["Scale", "Restart", "Image", "Environment", "Remove"]);
-  await expectAbsent(page, "link", ["Users", "Audit log", "Logs", /Terminal/, /Log of/]);
+  await expectAbsent(page, "link", ["Alerts", "Users", "Audit log", "Logs", /Terminal/, /Log of/]);
   await follow(page, "Configuration");
   await see(page, "PIN");
   assert.doesNotMatch(await page.content(), /four-two/);

@@ -1,6 +1,7 @@
 //! Tests the summaries of clusters that the real planner drives.
 #![cfg(test)]
 
+mod alerts;
 mod pages;
 mod problems;
 mod workloads;

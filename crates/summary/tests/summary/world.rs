@@ -112,7 +112,7 @@ impl World {
         })
     }
 
-    fn commit(&mut self, by: Actor, changes: Vec<Change>) {
+    pub(crate) fn commit(&mut self, by: Actor, changes: Vec<Change>) {
         let outcome = self.view.state.apply(self.view.state.applied() + 1, vec![Batch { by, guards: Vec::new(), changes }]);
         assert!(outcome.results[0].is_ok(), "{:?}", outcome.results);
     }

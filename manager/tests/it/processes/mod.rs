@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod alerts;
 mod bad_disk;
 mod big_state;
 mod container;

@@ -95,6 +95,13 @@ impl Manager {
         self.start_by(limited);
     }
 
+    /// Starts the manager with these root certificates in place of those of the host.
+    pub(crate) fn start_with_roots(&mut self, file: &Path) {
+        let mut command = Command::new(binary());
+        command.env("SSL_CERT_FILE", file);
+        self.start_by(command);
+    }
+
     fn start_by(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "it runs already");
         let log = File::options().create(true).append(true).open(self.dir.join("manager.log")).unwrap();

@@ -1,5 +1,6 @@
 //! Tests the API port over TLS on the loopback.
 
+mod alerts;
 mod browser;
 mod connections;
 mod node_reports;

@@ -9,7 +9,7 @@ use tokio_tungstenite::{
 };
 
 const NAMES: &str = "overview problems events map search stacks stack services service slots task nodes node drain networks secrets configs \
-    volumes routes users audit usage";
+    volumes routes users audit usage alerts";
 
 struct Watcher {
     socket: WebSocketStream<DuplexStream>,
@@ -120,7 +120,7 @@ async fn another_stack_changes_no_summary() {
     }
     showing.dedup();
     assert_eq!(showing.join(" "), "problems events map search stacks stack services service slots task networks secrets configs routes");
-    for query in ["users", "audit", "drain?node=w1"] {
+    for query in ["users", "alerts", "audit", "drain?node=w1"] {
         assert_eq!(viewer.ask(query).await["Error"]["Status"], 403);
     }
 }
