@@ -16,6 +16,9 @@ use swarm_types::{
 const ERROR_REMINDER: Duration = Duration::from_secs(6 * 3600);
 /// Many warnings stand for long, such as that of two managers.
 const WARNING_REMINDER: Duration = Duration::from_secs(7 * 86_400);
+/// Only the memory of the leader has the results of these checks. A new leader gets this many waits to find their problems again.
+const LEADER_CHECKS: [&str; 3] = ["autoscale", "controller", "registry"];
+const REDISCOVERY_WAITS: u32 = 10;
 /// Bounds the size of the log. Further problems wait until an alert closes, errors first.
 const OPEN_MAX: usize = 2000;
 const CLOSED_MAX: usize = 100;
@@ -159,9 +162,11 @@ impl AlertTracker {
             }
             self.candidates.insert(key, candidate);
         }
-        // A node that is not ready reports nothing, which does not end its problems.
-        let is_observable =
-            |open: &OpenAlert| open.node.and_then(|id| state.node(id)).is_none_or(|node| checks.has_results && is_ready(node));
+        let is_observable = |open: &OpenAlert| match open.node.and_then(|id| state.node(id)) {
+            // A node that is not ready reports nothing, which does not end its problems.
+            Some(node) => checks.has_results && is_ready(node),
+            None => clock.monotonic >= wait * REDISCOVERY_WAITS || !LEADER_CHECKS.contains(&open.api.check.as_str()),
+        };
         let absent = self.log.open.iter().filter(|(key, open)| !self.candidates.contains_key(*key) && is_observable(open));
         self.absences = absent.map(|(key, _)| (key.clone(), self.absences.get(key).copied().unwrap_or(clock))).collect();
     }

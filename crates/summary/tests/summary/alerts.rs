@@ -165,6 +165,17 @@ fn a_finding_keeps_its_start_and_ends_only_by_a_new_result() {
 }
 
 #[test]
+fn a_new_leader_gets_time_to_find_the_faults_that_only_a_leader_sees() {
+    let mut leader = Leader::with_nodes(1);
+    leader.world.findings = vec![Finding::error("controller", "it keeps failing", "")];
+    assert_eq!(leader.run(100).len(), 1);
+    leader.elect();
+    leader.world.findings.clear();
+    assert_eq!(leader.run(600), NOTHING);
+    assert_eq!(leader.run(100), ["ops < Resolved: The cluster needs attention"]);
+}
+
+#[test]
 fn a_channel_gets_its_stacks_and_a_silence_delays_its_subject() {
     let mut leader = Leader::with_nodes(2);
     leader.add_channel("shop", ChannelKind::Webhook, &["shop"]);
