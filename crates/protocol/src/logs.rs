@@ -4,13 +4,16 @@
 //! through that node's session, which another manager may hold. The node then opens a dedicated connection to the serving manager, so that
 //! a slow client blocks only its own logs. The node sends [`LogMessage`] frames and receives [`LogCommand`] frames.
 //!
+//! A node keeps the logs of the containers that it removes. The state has no record of them, so the manager asks each node for a list.
+//!
 //! Invariant: a node sends no more than [`LogCommand::Credit`] has granted. This bounds the manager's buffer for a slow client.
 //!
 //! An [`Entry`] has the engine's framing: the stream number, three zero bytes, a four-byte big-endian length, and the text.
 
 use bytes::{BufMut, BytesMut};
+use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
-use swarm_types::{RemoteManager, SubscriptionId, TaskId, Timestamp};
+use swarm_types::{RemoteManager, ServiceId, SubscriptionId, TaskId, Timestamp};
 
 /// An agent sends a chunk when it reaches this size. A single entry may be larger.
 pub const CHUNK_BYTES: usize = 32 << 10;
@@ -20,6 +23,13 @@ pub const ENTRY_BYTES_MAX: usize = 4 << 20;
 
 /// A chunk that ends with the largest entry, plus the envelope.
 pub const LOG_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + CHUNK_BYTES + 1024;
+
+/// A node removes further logs, so that their list fits into one message.
+pub const KEPT_LOGS_MAX: usize = 4096;
+
+const PATTERN_BYTES_MAX: usize = 1024;
+/// The time for one byte of a log grows with the size of the compiled pattern.
+const COMPILED_PATTERN_BYTES_MAX: usize = 64 << 10;
 
 const HEADER_BYTES: usize = 8;
 
@@ -34,6 +44,9 @@ pub struct LogSubscription {
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct LogSubscriptionQuery {
     pub id: SubscriptionId,
+    /// Whether the agent knows `grep`, `until` and [`LogCommand::ListKept`]. An agent of 0.1 would ignore them.
+    #[serde(default)]
+    pub can_search: bool,
 }
 
 /// From the manager to the node.
@@ -43,6 +56,34 @@ pub enum LogCommand {
     Read(Vec<TaskLog>),
     /// Grants this many more bytes, counted by [`cost`]. The initial credit is zero.
     Credit(u32),
+    /// Requests [`LogMessage::Kept`]. [`LogCommand::Read`] then reads a kept log like any other.
+    ListKept(KeptLogSelector),
+}
+
+/// Selects the logs of the stack, and those of the services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptLogSelector {
+    pub stack: Option<String>,
+    pub service_names: Vec<String>,
+}
+
+impl KeptLogSelector {
+    #[must_use]
+    pub fn matches(&self, log: &KeptLog) -> bool {
+        (self.stack.is_some() && self.stack == log.stack) || self.service_names.contains(&log.service_name)
+    }
+}
+
+/// Describes the log of a task whose container was removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptLog {
+    pub task: TaskId,
+    pub service: ServiceId,
+    pub service_name: String,
+    /// Zero for a global task.
+    pub slot: u64,
+    /// Also `None` for a container that an agent of 0.1 has created.
+    pub stack: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -65,6 +106,47 @@ pub struct LogOptions {
     pub tail: Option<u64>,
     /// The engine does not frame the log of a container that has a terminal.
     pub tty: bool,
+    /// Selects the entries up to this time. The default value selects all.
+    #[serde(skip_serializing_if = "Timestamp::is_zero")]
+    pub until: Timestamp,
+    /// A [`LogPattern`]. Empty selects all entries.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub grep: String,
+}
+
+impl LogOptions {
+    /// Whether the agent filters the entries itself. `tail` then counts the entries that pass.
+    #[must_use]
+    pub fn is_search(&self) -> bool {
+        !self.grep.is_empty() || !self.until.is_zero()
+    }
+}
+
+/// A regular expression for the text of an entry. Its time is linear in the length of the text. Classes and cases cover only ASCII.
+#[derive(Debug, Clone)]
+pub struct LogPattern(Regex);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid pattern: {0}")]
+pub struct InvalidPattern(String);
+
+impl LogPattern {
+    pub fn parse(text: &str) -> Result<Self, InvalidPattern> {
+        if text.len() > PATTERN_BYTES_MAX {
+            return Err(InvalidPattern(format!("it has more than {PATTERN_BYTES_MAX} bytes")));
+        }
+        let compiled = RegexBuilder::new(text).unicode(false).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
+        compiled.map(Self).map_err(|error| match error {
+            // The lines before the last one draw the position.
+            regex::Error::Syntax(text) => InvalidPattern(text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()),
+            _ => InvalidPattern("it repeats too much".to_owned()),
+        })
+    }
+
+    #[must_use]
+    pub fn is_match(&self, text: &[u8]) -> bool {
+        self.0.is_match(text)
+    }
 }
 
 /// From the node to the manager.
@@ -81,6 +163,8 @@ pub enum LogMessage {
         /// Empty if the log was read to its end.
         error: String,
     },
+    /// The oldest log comes first. The logs of the existing containers follow, and may repeat a kept one.
+    Kept(Vec<KeptLog>),
 }
 
 /// Returns the credit that a chunk uses. An oversized chunk counts as a full one, because it could never be sent otherwise.
@@ -153,6 +237,17 @@ mod tests {
         for bad in [[4, 0, 0, 0, 0, 0, 0, 0], [1, 1, 0, 0, 0, 0, 0, 0], [1, 0, 0, 0, 1, 0, 0, 0], *b"2026-01-"] {
             assert_eq!(Entry::take(&mut &bad[..]), Err(InvalidEntry), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn a_pattern_is_small_and_never_backtracks() {
+        let error = |text: &str| LogPattern::parse(text).map(drop).map_err(|error| error.0);
+        assert_eq!(error("a("), Err("unclosed group".to_owned()));
+        assert_eq!(error("(.{100}){100}"), Err("it repeats too much".to_owned()));
+        assert!(error(r"(a)\1").is_err() && error(&"a".repeat(PATTERN_BYTES_MAX + 1)).is_err());
+        assert_eq!(error(&"a".repeat(PATTERN_BYTES_MAX)), Ok(()));
+        assert!(!LogPattern::parse("(a+)+b").unwrap().is_match(&[b'a'; 1000]));
+        assert!(LogPattern::parse(r"(?i)^größe \d+").unwrap().is_match("Größe 12".as_bytes()));
     }
 
     #[test]

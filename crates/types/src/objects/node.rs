@@ -226,6 +226,9 @@ pub struct EngineDescription {
     /// The engine does not respond, but its containers keep running (`live-restore`). The node gets no new tasks. Docker has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unresponsive: bool,
+    /// The disk of the engine's data directory is nearly full. The node gets no new tasks. Docker has no such field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disk_full: bool,
 }
 
 impl EngineDescription {
