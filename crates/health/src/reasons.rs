@@ -152,6 +152,7 @@ fn placement_advice(filter: Filter) -> &'static str {
         Filter::Resource => "Lower the reservations of the service, or add a node.",
         Filter::Constraint => "Change the constraints of the service, or provide a node that satisfies them.",
         Filter::Platform => "Use an image for the platform of the nodes.",
+        Filter::DiskFull => "Free some disk space on a node. `swarm doctor` names what takes it.",
         Filter::Plugin => "Install the plugin on a node.",
         Filter::CdiEngine | Filter::MissingDevice | Filter::DeviceInUse => "Free the device, or add a node that has it.",
         Filter::With | Filter::NeverWith => "Change the placement labels of the service, or make room on a node that satisfies them.",

@@ -14,6 +14,7 @@ pub enum Filter {
     Plugin,
     Constraint,
     Platform,
+    DiskFull,
     CdiEngine,
     MissingDevice,
     DeviceInUse,
@@ -23,12 +24,13 @@ pub enum Filter {
     NeverWith,
 }
 
-pub(crate) const FILTERS: [Filter; 12] = [
+pub(crate) const FILTERS: [Filter; 13] = [
     Filter::Ready,
     Filter::Resource,
     Filter::Plugin,
     Filter::Constraint,
     Filter::Platform,
+    Filter::DiskFull,
     Filter::CdiEngine,
     Filter::MissingDevice,
     Filter::DeviceInUse,
@@ -48,6 +50,7 @@ impl Filter {
             Self::Plugin => "missing plugin",
             Self::Constraint => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
+            Self::DiskFull => "disk full",
             Self::CdiEngine => "CDI devices need Docker Engine 28.2",
             Self::MissingDevice => "missing device",
             Self::DeviceInUse => "device already in use",

@@ -1,10 +1,12 @@
 //! Builds the node description from the engine's `/info` and `/plugins`.
 
 use super::client::{Engine, EngineClient};
+use crate::disk::DiskUsage;
 use crate::{backend, blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use http::Method;
 use serde::Deserialize;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{collections::BTreeSet, error::Error};
 use swarm_types::{EngineDescription, GenericResource, NodeDescription, NodeDevice, Platform, PluginDescription, Resources, TlsInfo};
 
@@ -66,6 +68,26 @@ pub(super) async fn managed_plugins(client: &EngineClient, engine: &Engine) -> V
     })
 }
 
+/// Whether the engine's disk was full at the last observation.
+#[derive(Default)]
+pub(super) struct DiskState(AtomicBool);
+
+impl DiskState {
+    /// Returns whether the disk is full. The engine must run on this host. Its directory is absent if it runs in another mount namespace,
+    /// and the disk then never counts as full.
+    pub(super) async fn observe(&self, info: &SystemInfo) -> bool {
+        let Some(dir) = info.docker_root_dir.clone() else { return false };
+        let was_full = self.0.load(Ordering::Relaxed);
+        let is_full = run_blocking(move || DiskUsage::of(dir.as_ref())).await.is_ok_and(|disk| disk.is_full(was_full));
+        match (self.0.swap(is_full, Ordering::Relaxed), is_full) {
+            (false, true) => tracing::error!("the engine's disk is full; this host gets no new tasks until it has space"),
+            (true, false) => tracing::info!("the engine's disk has space again"),
+            _ => {}
+        }
+        is_full
+    }
+}
+
 /// The engine must run on this host.
 pub(super) async fn devices(info: &SystemInfo) -> Vec<NodeDevice> {
     let discovered = info.discovered_devices.iter().flatten().filter(|device| device.source.as_deref() == Some("cdi"));
@@ -85,6 +107,7 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
         },
         engine: EngineDescription {
             unresponsive: false,
+            disk_full: false,
             engine_version: info.server_version.unwrap_or_default(),
             labels: info
                 .labels

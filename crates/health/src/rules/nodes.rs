@@ -31,12 +31,26 @@ pub(super) fn check_nodes(&Observations { view, findings, routes, now, .. }: &Ob
             None => problems.push(Problem::of_finding(finding, None, now, cluster_title(&finding.check).to_owned())),
         }
     }
+    for node in view.state.nodes().filter(|node| node.api.status.state == NodeState::Ready && node.api.description.engine.disk_full) {
+        report_full_disk(node, now, &mut problems);
+    }
     // A proxy also reports the wrong port of a route, which is no fault of its node.
     let of_routes = routes.routes.iter().flat_map(|route| &route.problems);
     let repeated: BTreeSet<_> = of_routes.flat_map(|it| [it.message.clone(), format!("proxy: {}", it.message)]).collect();
     problems.retain(|problem| problem.message.as_ref().is_none_or(|message| !repeated.contains(message)));
     problems.sort_by(|a, b| rank(a).cmp(&rank(b)));
     problems
+}
+
+/// Extends the node's own finding, which names what takes the space. The directory of the engine is the last one that a node checks.
+fn report_full_disk(node: &Node, now: Timestamp, problems: &mut Vec<Problem>) {
+    const EFFECT: &str = "the disk is full, so the node gets no new tasks";
+    let own = problems.iter().rposition(|problem| problem.check == "disk" && problem.node == Some(node.id()));
+    let finding = match own.map(|index| problems.remove(index).into_finding()) {
+        Some(own) => Finding::error("disk", format!("{EFFECT}: {}", own.message), own.advice),
+        None => Finding::error("disk", EFFECT, "Free some space in the directory of dockerd; `swarm doctor` names what takes it"),
+    };
+    problems.push(describe_node(&finding, node, now));
 }
 
 fn rank(problem: &Problem) -> impl Ord {

@@ -146,7 +146,8 @@ fn takes_part(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     let SlotKey::Node(id) = key else { return false };
     matches!(eligibility(pass, key), NodeEligibility::Eligible | NodeEligibility::NotReady)
         && pass.planning.node(Some(id)).is_some_and(|node| {
-            node.api.spec.availability == Availability::Active && !node.api.description.engine.unresponsive && !is_unregistered(node)
+            let engine = &node.api.description.engine;
+            node.api.spec.availability == Availability::Active && !engine.unresponsive && !engine.disk_full && !is_unregistered(node)
         })
 }
 

@@ -65,6 +65,10 @@ impl<'a> PlacementRequest<'a> {
         if !runs_on(&self.template.platforms, &node.api.description.platform) {
             return Err(Filter::Platform);
         }
+        // A task with data waits too, because its container could neither be created nor write.
+        if node.api.description.engine.disk_full && !is_sidecar(&self.template.spec.service_labels) {
+            return Err(Filter::DiskFull);
+        }
         if let Some(settings) = self.devices {
             generic.extend(claim_devices(settings, node, &load.generic).map_err(|shortage| match shortage {
                 DeviceShortage::OldEngine => Filter::CdiEngine,
@@ -182,6 +186,7 @@ impl Filter {
             Self::Plugin => "plugin",
             Self::Constraint => "constraint",
             Self::Platform => "platform",
+            Self::DiskFull => "disk_full",
             Self::CdiEngine | Self::MissingDevice | Self::DeviceInUse => "device",
             Self::HostPort => "host_port",
             Self::MaxReplicas => "max_replicas",

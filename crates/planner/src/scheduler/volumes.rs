@@ -77,10 +77,11 @@ fn settle_binding(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, t
     node.and_then(|node| pass.explain_former_writer(task, node)).map_or(binding, Binding::Blocked)
 }
 
-/// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node that has lost its session may return.
+/// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node that has lost its session may return,
+/// and a full disk is no reason to leave data behind.
 fn will_fit(pass: &mut PlanningPass<'_>, request: &PlacementRequest<'_>, task: &Task, id: NodeId) -> bool {
     let Some(node) = pass.state.node(id) else { return false };
-    if !is_ready(node) {
+    if !is_ready(node) || node.api.description.engine.disk_full {
         return may_become_ready(node) && request.template.fits(node);
     }
     if request.check(id, pass.loads).is_ok() {

@@ -134,6 +134,7 @@ impl VolumeRecords<'_> {
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
+            _ if node.api.description.engine.disk_full => format!("has a full disk: free some space, or {moving}"),
             _ => format!("cannot run the task ({failure}): change the service, or {moving}"),
         };
         format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)

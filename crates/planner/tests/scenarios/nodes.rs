@@ -1,5 +1,6 @@
 //! Tests how tasks react when nodes are drained, lost, removed or changed.
 
+mod full_disk;
 mod returns;
 
 use crate::world::{GIB, World, constrain, reserve_memory};

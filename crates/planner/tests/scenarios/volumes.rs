@@ -495,3 +495,15 @@ proptest::proptest! {
         assert_eq!([world.running("db"), world.running("app")], [1, 2], "{}{}", world.tasks("db"), world.tasks("app"));
     }
 }
+
+#[test]
+fn a_full_disk_separates_no_task_from_its_data() {
+    for mut world in [database(), searched(World::with_nodes(3).service_with("db", 1, mount("data")), &[])] {
+        world.edit_node("n1", |node| node.api.description.engine.disk_full = true);
+        world.report("db.1", TaskState::Failed);
+        world.settle_for(10);
+        assert_waits(&mut world, "db.1", "volume data is on node n1, which has a full disk: free some space");
+        world.edit_node("n1", |node| node.api.description.engine.disk_full = false);
+        assert_eq!(location(&mut world, "db.1"), "n1");
+    }
+}

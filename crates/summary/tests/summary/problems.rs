@@ -240,3 +240,19 @@ fn the_reason_for_a_deployment_can_still_be_redacted() {
     world.run(5);
     assert_eq!(world.problem_text(""), "web runs 0 of 1 task | Invalid environment variable <redacted>.");
 }
+
+#[test]
+fn a_full_disk_is_an_error_and_explains_a_waiting_task() {
+    let mut world = World::with_nodes(1);
+    world.edit_node("n1", |node| node.description.engine.disk_full = true);
+    world.deploy("web", "app:1", replicas(1));
+    world.run(60);
+    let problems = world.find_problems();
+    assert_eq!(
+        (problems[0].severity, &*problems[0].cause),
+        (swarm_types::Severity::Error, "The disk is full, so the node gets no new tasks.")
+    );
+    assert!(problems[1].cause.contains("disk full on 1 node") && problems[1].advice.starts_with("Free some disk space"), "{problems:?}");
+    world.edit_node("n1", |node| node.description.engine.disk_full = false);
+    assert_eq!(world.run(10).last().map(String::as_str), Some(""));
+}

@@ -30,6 +30,11 @@ pub(crate) fn set_up() -> Result<Cluster> {
 pub(crate) fn task_keeps_writing(cluster: &Cluster) -> Result<()> {
     let manager = cluster.agent(1).manager().context("no manager")?;
     fill_disk(cluster, "while sleep 0.05; do cat /dev/zero >>/tmp/file; touch /dev/shm/full; done")?;
+    cluster.until("a node that takes no tasks", TIMEOUT, || {
+        let findings = swarm(cluster, "doctor")?.stdout;
+        ensure!(findings.contains("the disk is full, so the node gets no new tasks: "), "{findings}");
+        Ok(())
+    })?;
     remove_task_and_create_another(cluster, "first")?;
     ensure!(manager.alive(), "the manager has ended");
     Ok(())

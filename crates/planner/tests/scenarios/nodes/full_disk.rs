@@ -1,0 +1,38 @@
+//! Tests that a node with a full disk keeps its tasks and gets no new ones.
+
+use crate::world::World;
+use swarm_types::TaskState;
+
+const REASON: &str = "no suitable node (disk full on 1 node)";
+
+fn set_full(world: &mut World, node: &str, is_full: bool) {
+    world.edit_node(node, |node| node.api.description.engine.disk_full = is_full);
+    world.settle_for(1);
+}
+
+#[test]
+fn new_tasks_avoid_the_node_and_a_global_task_waits_for_it() {
+    let mut world = World::with_nodes(2).service("web", 2).settled();
+    set_full(&mut world, "n1", true);
+    world.scale("web", 4);
+    let mut world = world.global("agent").settled();
+    assert_eq!((world.spread("web"), world.running("agent")), (vec![1, 3], 1));
+    assert_eq!(world.state.tasks().filter(|task| task.status.err == REASON).count(), 1);
+    set_full(&mut world, "n1", false);
+    assert_eq!(world.running("agent"), 2);
+}
+
+#[test]
+fn an_update_stops_no_task_that_it_cannot_replace() {
+    for world in [World::with_nodes(1).service("web", 1), World::with_nodes(1).global("web")] {
+        let mut world = world.settled();
+        set_full(&mut world, "n1", true);
+        world.image("web", "image:2");
+        world.settle_for(10);
+        let states = Vec::from_iter(world.state.tasks().map(|task| (task.status.state, task.status.err.clone())));
+        assert_eq!(states, [(TaskState::Running, String::new()), (TaskState::Pending, REASON.to_owned())]);
+        set_full(&mut world, "n1", false);
+        world.settle_for(10);
+        assert_eq!((world.update_status("web").as_str(), world.running("web")), ("completed: update completed", 1));
+    }
+}
