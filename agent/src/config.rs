@@ -102,7 +102,7 @@ struct Settings {
     /// Let the clients of other managers reach this host's containers [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     remote_access: Option<bool>,
-    /// Remove unused images while the engine's disk is at least this full; 0 removes none [default: 0]
+    /// Remove unused images while the engine's disk is at least this full; 0 removes none [default: only fetched images, from 85]
     #[arg(long, value_name = "PERCENT")]
     image_gc_threshold: Option<u8>,
     /// Minimum log level [default: info]
@@ -243,8 +243,9 @@ pub struct Config {
     pub metrics_addr: Option<Endpoint>,
     /// Whether the agent serves the streams that managers open to it.
     pub remote_access: bool,
-    /// The percentage of the engine's disk from which the agent removes old images. Zero removes none.
-    pub image_gc_threshold: u8,
+    /// The percentage of the engine's disk from which the agent removes old images. Zero removes none. `None` removes only
+    /// the images that the agent has fetched.
+    pub image_gc_threshold: Option<u8>,
     /// The log level and format also apply to the manager.
     pub log_level: LogLevel,
     pub log_format: LogFormat,
@@ -367,9 +368,9 @@ impl Settings {
             encrypted_port: self.encrypted_port.unwrap_or(TUNNEL_PORT),
             metrics_addr: self.metrics_addr.map(|value| endpoint("metrics-addr", &value, PORT_METRICS)).transpose()?,
             remote_access: self.remote_access.unwrap_or(true),
-            image_gc_threshold: match self.image_gc_threshold.unwrap_or(0) {
-                percent @ ..=100 => percent,
-                percent => return Err(ConfigError::GcThreshold(percent)),
+            image_gc_threshold: match self.image_gc_threshold {
+                Some(percent @ 101..) => return Err(ConfigError::GcThreshold(percent)),
+                percent => percent,
             },
             log_level: self.log_level.unwrap_or_default(),
             log_format: self.log_format.unwrap_or_default(),

@@ -326,6 +326,9 @@ impl Images {
             failed => failed,
         };
         let removed = self.engine.remove(&temporary).await;
+        if tagged.is_ok() {
+            self.record_fetch(&config.pinned_name(name).agent_tag(), false).await;
+        }
         tagged.and(removed)
     }
 }

@@ -1,7 +1,11 @@
-//! Removes old images while the engine's disk is fuller than the operator allows.
+//! Removes old images while the engine's disk is too full: those that the agent has fetched, and with `image-gc-threshold` the others too.
 
-use super::{ImageError, Images, engine::EngineImage, spool::DiskUsage};
-use crate::chain;
+use super::{
+    ImageError, Images,
+    engine::EngineImage,
+    fetched::{FetchRecord, is_fetched},
+};
+use crate::{chain, disk::DiskUsage};
 use std::{
     collections::BTreeSet,
     time::{Duration, SystemTime},
@@ -12,15 +16,17 @@ use swarm_types::Timestamp;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// An image that the operator has built or tagged within this time may be about to be deployed.
 const NEW_IMAGE_GRACE: Duration = Duration::from_secs(3600);
+/// Well below a full disk, so that the removal comes before the node refuses tasks.
+const PRESSURE_PERCENT: u8 = 85;
 
 impl Images {
-    /// Runs forever. Zero removes nothing.
-    pub(crate) async fn remove_old_images(&self, threshold_percent: u8) {
-        if threshold_percent == 0 {
+    /// Runs forever. Zero removes nothing, and `None` only fetched images.
+    pub(crate) async fn remove_old_images(&self, threshold_percent: Option<u8>) {
+        if threshold_percent == Some(0) {
             return std::future::pending().await;
         }
         loop {
-            match self.free_disk(threshold_percent.into()).await {
+            match self.free_disk(threshold_percent).await {
                 Err(error) if error.is_temporary() => tracing::debug!(error = %chain(&error), "could not look for old images"),
                 Err(error) => tracing::warn!(error = %chain(&error), "could not look for old images"),
                 Ok(()) => {}
@@ -36,19 +42,31 @@ impl Images {
         Ok(names)
     }
 
-    async fn free_disk(&self, threshold_percent: u64) -> Result<(), ImageError> {
-        let root = self.engine.store().await?.root.ok_or_else(|| std::io::Error::other("the engine's disk is on another host"))?;
-        let is_full = || DiskUsage::of(&root).map(|disk| disk.percent >= threshold_percent);
-        if !is_full()? {
+    async fn free_disk(&self, threshold_percent: Option<u8>) -> Result<(), ImageError> {
+        let records = self.fetched.records().await;
+        if threshold_percent.is_none() && records.is_empty() {
+            return Ok(());
+        }
+        let root = match self.engine.store().await?.root.filter(|root| root.exists()) {
+            Some(root) => root,
+            None if threshold_percent.is_none() => return Ok(()),
+            None => return Err(std::io::Error::other("the engine's disk is on another host").into()),
+        };
+        let is_above = |percent: u8| DiskUsage::of(&root).map(|disk| disk.percent() >= percent.into());
+        let percent_for_fetched = threshold_percent.map_or(PRESSURE_PERCENT, |percent| percent.min(PRESSURE_PERCENT));
+        if !is_above(percent_for_fetched)? {
             return Ok(());
         }
         // The list precedes the question, so a task that causes a listed image is in the manager's state.
         let images = self.engine.inspect_all().await?;
         let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
         let in_use = self.engine.image_ids_of_containers().await?;
-        for image in removable(images, &needed, &in_use, Timestamp::from_system(SystemTime::now())) {
-            if !is_full()? {
-                break;
+        let mut gone: BTreeSet<_> =
+            records.iter().map(|(id, _)| id.clone()).filter(|id| images.iter().all(|image| image.id != *id)).collect();
+        for image in removable(images, &records, &needed, &in_use, Timestamp::from_system(SystemTime::now())) {
+            let percent = if is_fetched(&image, &records) { Some(percent_for_fetched) } else { threshold_percent };
+            if !percent.map_or(Ok(false), is_above)? {
+                continue;
             }
             let references: Vec<_> = image.references().collect();
             let mut removed = Ok(());
@@ -56,19 +74,29 @@ impl Images {
                 removed = removed.and(self.engine.remove(reference).await);
             }
             match removed {
-                Ok(()) => tracing::info!(id = image.id, ?references, "removed an old image, because the disk is above image-gc-threshold"),
+                Ok(()) => {
+                    tracing::info!(id = image.id, ?references, percent, "removed an old image, because the disk is too full");
+                    gone.insert(image.id.clone());
+                }
                 Err(error) => tracing::debug!(id = image.id, error = %chain(&error), "the engine keeps an old image"),
             }
         }
-        Ok(())
+        // The operator may pull such an image later.
+        Ok(self.fetched.edit(|records| records.retain(|(id, _)| !gone.contains(id))).await?)
     }
 }
 
 /// Returns the oldest image first.
-fn removable(mut images: Vec<EngineImage>, needed: &BTreeSet<String>, in_use: &[String], now: Timestamp) -> Vec<EngineImage> {
+fn removable(
+    mut images: Vec<EngineImage>,
+    records: &[FetchRecord],
+    needed: &BTreeSet<String>,
+    in_use: &[String],
+    now: Timestamp,
+) -> Vec<EngineImage> {
     images.retain(|image| {
         let is_only_for_tasks = image.tags().next().is_some() && image.tags().all(|tag| ImageName::from_agent_tag(tag).is_some());
-        let is_new = !is_only_for_tasks && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
+        let is_new = !is_only_for_tasks && !is_fetched(image, records) && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
         !is_new && !in_use.contains(&image.id) && !names_of(image).any(|name| needed.contains(&name))
     });
     images.sort_by_key(EngineImage::tagged_at);
@@ -101,7 +129,27 @@ mod tests {
             image("used", "a:4", 9000),
             image("needed", "a:shared-5", 9000),
         ];
-        let removed = removable(images, &["a:5".to_owned()].into(), &["used".to_owned()], now);
+        let removed = removable(images, &[], &["a:5".to_owned()].into(), &["used".to_owned()], now);
         assert_eq!(removed.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(), ["old", "fetched"]);
+    }
+
+    #[test]
+    fn an_image_is_the_agents_until_the_operator_names_it() {
+        let records = [("pulled".to_owned(), ImageName::parse("a:1").unwrap())];
+        for (id, tags, expected) in [
+            ("pulled", &["a:1"][..], true),
+            ("pulled", &[], true),
+            ("pulled", &["a:1", "a:shared-2"], true),
+            ("pulled", &["a:1", "mine:1"], false),
+            ("built", &["a:1"], false),
+            ("built", &["a:shared-1"], false),
+        ] {
+            let image = EngineImage {
+                id: id.to_owned(),
+                repo_tags: Some(tags.iter().map(ToString::to_string).collect()),
+                ..EngineImage::default()
+            };
+            assert_eq!(is_fetched(&image, &records), expected, "{id} {tags:?}");
+        }
     }
 }

@@ -18,6 +18,7 @@ mod engine;
 mod error;
 mod export;
 mod fetch;
+mod fetched;
 mod gc;
 mod layer_store;
 mod managers;
@@ -51,6 +52,7 @@ pub(crate) struct Images {
     outgoing: Arc<source::OutgoingImages>,
     incoming: Arc<fetch::IncomingImages>,
     tag_times: Arc<tag_times::TagTimes>,
+    fetched: Arc<fetched::FetchedImages>,
 }
 
 /// Ends the sharing on drop.
@@ -65,8 +67,9 @@ impl Drop for MembershipGuard {
 impl Images {
     pub(crate) fn new(engine: Endpoint, state_dir: PathBuf) -> Self {
         let tag_times = Arc::new(tag_times::TagTimes::load(state_dir.join("image-tags.json")));
+        let fetched = Arc::new(fetched::FetchedImages::load(state_dir.join("fetched-images.json")));
         let (managers, outgoing, incoming) = Default::default();
-        Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times }
+        Self { engine: ImageEngine(engine), spool_dir: state_dir, managers, outgoing, incoming, tag_times, fetched }
     }
 
     pub(crate) fn join(&self, managers: ImageRpc) -> MembershipGuard {

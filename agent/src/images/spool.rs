@@ -1,6 +1,7 @@
 //! Temporary files for layers, and the bridges between blocking I/O and channels.
 
 use super::config::{Layer, format_digest};
+use crate::disk::DiskUsage;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use std::{
@@ -33,7 +34,7 @@ impl LayerFile {
         let mut size = 0;
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         while (&mut content).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
-            if DiskUsage::of(dir)?.available_bytes < FREE_BYTES_MIN {
+            if DiskUsage::of(dir)?.bytes.available < FREE_BYTES_MIN {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, format!("{} has no space for the image's layers", dir.display())));
             }
             hasher.update(&chunk);
@@ -48,24 +49,6 @@ impl LayerFile {
 impl Read for LayerFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.file.read_at(buffer, self.position).inspect(|length| self.position += *length as u64)
-    }
-}
-
-pub(super) struct DiskUsage {
-    pub(super) available_bytes: u64,
-    /// As `df` shows it.
-    pub(super) percent: u64,
-}
-
-impl DiskUsage {
-    pub(super) fn of(path: &Path) -> io::Result<Self> {
-        let disk = nix::sys::statvfs::statvfs(path)?;
-        let used = disk.blocks().saturating_sub(disk.blocks_free());
-        let available = disk.blocks_available();
-        Ok(Self {
-            available_bytes: available.saturating_mul(disk.fragment_size()),
-            percent: (100 * used).div_ceil((used + available).max(1)),
-        })
     }
 }
 

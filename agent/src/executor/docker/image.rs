@@ -206,6 +206,9 @@ impl ImagePuller {
             })
         };
         let result = pull.await;
+        if let (Ok(()), Some(shared)) = (&result, &self.shared) {
+            shared.record_fetch(&key.0, has_copy).await;
+        }
         if let Err(error @ (PullError::Rejected(_) | PullError::Stalled(_))) = &result {
             let failed = PullState::Failed { at: Instant::now(), error: error.clone() };
             let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);

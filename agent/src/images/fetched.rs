@@ -1,0 +1,86 @@
+//! Records the images that the agent has pulled or has fetched from other nodes. Only those are removed by default.
+//!
+//! A lost record is harmless: its images count as the operator's, and stay.
+
+use super::{ImageError, Images, engine::EngineImage, spool::blocking};
+use crate::chain;
+use std::{collections::BTreeSet, fs, io, path::PathBuf};
+use swarm_files::{Durability, FileMode, replace_file};
+use swarm_protocol::images::ImageName;
+use tokio::sync::Mutex;
+
+/// The oldest record is forgotten first.
+const RECORDS_MAX: usize = 5000;
+
+/// The engine's id of an image, and the name under which the agent got it.
+pub(super) type FetchRecord = (String, ImageName);
+
+pub(super) struct FetchedImages {
+    path: PathBuf,
+    /// Stays locked during a write, which keeps the writes in order.
+    records: Mutex<Vec<FetchRecord>>,
+}
+
+impl FetchedImages {
+    /// Starts empty if the file is missing or damaged. Blocks.
+    pub(super) fn load(path: PathBuf) -> Self {
+        let records = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, path = %path.display(), "could not read the list of fetched images");
+            }
+            Vec::new()
+        });
+        Self { path, records: Mutex::new(records) }
+    }
+
+    pub(super) async fn records(&self) -> Vec<FetchRecord> {
+        self.records.lock().await.clone()
+    }
+
+    /// The change holds in memory also if the disk is too full for the file.
+    pub(super) async fn edit(&self, edit: impl FnOnce(&mut Vec<FetchRecord>)) -> io::Result<()> {
+        let mut records = self.records.lock().await;
+        let before = records.clone();
+        edit(&mut records);
+        if *records == before {
+            return Ok(());
+        }
+        let content = serde_json::to_vec(&*records)?;
+        let path = self.path.clone();
+        blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await
+    }
+}
+
+impl Images {
+    /// Records the image that `reference` names after a pull or a load. If the engine had an image of that name before, the new one belongs
+    /// to the owner of the old one.
+    pub(crate) async fn record_fetch(&self, reference: &str, had_copy: bool) {
+        if let Err(error) = self.try_record_fetch(reference, had_copy).await {
+            tracing::warn!(image = reference, error = %chain(&error), "could not record a fetched image");
+        }
+    }
+
+    async fn try_record_fetch(&self, reference: &str, had_copy: bool) -> Result<(), ImageError> {
+        let Some(name) = ImageName::parse(reference) else { return Ok(()) };
+        if had_copy && !self.fetched.records.lock().await.iter().any(|(_, known)| *known == name) {
+            return Ok(());
+        }
+        let Some(image) = self.engine.inspect(reference).await? else { return Ok(()) };
+        let record = (image.id, name);
+        let add = |records: &mut Vec<FetchRecord>| {
+            if !records.contains(&record) {
+                records.push(record);
+                records.drain(..records.len().saturating_sub(RECORDS_MAX));
+            }
+        };
+        Ok(self.fetched.edit(add).await?)
+    }
+}
+
+/// Whether the agent has fetched the image, and the operator has given it no further name.
+pub(super) fn is_fetched(image: &EngineImage, records: &[FetchRecord]) -> bool {
+    let names = BTreeSet::from_iter(records.iter().filter(|(id, _)| *id == image.id).map(|(_, name)| name));
+    // The containerd store lists a pull by digest among the tags.
+    let is_own = |tag: &String| ImageName::from_agent_tag(tag).is_some() || ImageName::parse(tag).is_some_and(|tag| names.contains(&tag));
+    !names.is_empty() && image.tags().all(is_own)
+}
