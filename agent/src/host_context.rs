@@ -2,8 +2,8 @@
 
 use super::paths::Paths;
 use crate::{
-    config::Config, doctor::Doctor, executor::Executor, images::Images, metrics::Metrics, network::Networks, streams::calls::StreamSender,
-    task_sockets::TaskSockets,
+    config::Config, doctor::Doctor, executor::Executor, images::Images, log_files::LogArchive, metrics::Metrics, network::Networks,
+    streams::calls::StreamSender, task_sockets::TaskSockets,
 };
 use std::sync::Arc;
 use swarm_types::NodeDescription;
@@ -15,6 +15,7 @@ pub(crate) struct HostContext {
     pub(crate) paths: Paths,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) images: Images,
+    pub(crate) log_archive: LogArchive,
     pub(crate) networks: Networks,
     pub(crate) doctor: Arc<Doctor>,
     pub(crate) metrics: Arc<Metrics>,

@@ -11,7 +11,9 @@ pub mod membership;
 
 mod backend;
 mod blocking;
+mod disk;
 mod engine_error;
+mod log_files;
 mod paths;
 mod socket_file;
 mod streams;

@@ -3,11 +3,13 @@
 //! Invariants:
 //! - Each subscription has its own connections to the manager and to the engine. A slow client blocks only its own subscription.
 //! - Reading stops when the connection to the manager closes.
-//! - Only the logs of the worker's tasks can be read.
+//! - Only the logs of the worker's tasks and the kept logs can be read.
 
 use crate::{
     error_chain::chain,
     executor::{ContainerId, Executor, ExecutorError},
+    host_context::HostContext,
+    log_files::LogArchive,
     streams::manager_dialer::{ManagerDialer, chunk_body},
     worker::WorkerHandle,
 };
@@ -17,7 +19,11 @@ use http::Method;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use std::{collections::HashMap, sync::Arc};
-use swarm_protocol::{FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers, logs::cost, paths};
+use swarm_protocol::{
+    FrameDecoder, FrameError, LogCommand, LogMessage, LogSubscription, TaskLog, encode, headers,
+    logs::{KeptLog, KeptLogSelector, cost},
+    paths,
+};
 use swarm_rpc::{ConnectOptions, RpcError};
 use swarm_types::{SubscriptionId, TaskId};
 use tokio::{
@@ -33,9 +39,15 @@ const CONCURRENT_LOGS_MAX: usize = 8;
 const SEND_QUEUE: usize = 4;
 
 pub(crate) struct LogReader {
-    pub(crate) dialer: ManagerDialer,
-    pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) worker: WorkerHandle,
+    dialer: ManagerDialer,
+    sources: LogSources,
+    worker: WorkerHandle,
+}
+
+#[derive(Clone)]
+struct LogSources {
+    executor: Arc<dyn Executor>,
+    archive: LogArchive,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,13 +61,20 @@ enum SubscriptionError {
     /// The manager subscribes again and resumes after the last entry that it received.
     #[error("a log cannot be read now")]
     Engine(#[from] ExecutorError),
+    #[error("could not list the kept logs")]
+    List(#[source] std::io::Error),
     #[error("the loop that reads a log panicked")]
     Panicked(#[from] JoinError),
 }
 
 impl LogReader {
-    /// Serves subscriptions until the channel closes.
+    pub(crate) fn new(host: &HostContext, dialer: ManagerDialer, worker: WorkerHandle) -> Self {
+        Self { dialer, sources: LogSources { executor: Arc::clone(&host.executor), archive: host.log_archive.clone() }, worker }
+    }
+
+    /// Serves subscriptions and removes old kept logs, until the channel closes.
     pub(crate) async fn run(self, mut subscriptions_rx: mpsc::Receiver<LogSubscription>) {
+        let mut expiry = std::pin::pin!(self.sources.archive.clone().run_expiry());
         let reader = Arc::new(self);
         let mut loops = JoinSet::new();
         let mut open: HashMap<LoopId, SubscriptionId> = HashMap::new();
@@ -79,6 +98,7 @@ impl LogReader {
                         open.insert(id.id(), subscription_id);
                     }
                 },
+                () = &mut expiry => return,
                 Some(ended) = loops.join_next_with_id() => {
                     open.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
                 }
@@ -90,7 +110,7 @@ impl LogReader {
     async fn serve(&self, subscription: &LogSubscription) -> Result<(), SubscriptionError> {
         let mut connection = self.dialer.connect(&subscription.manager, ConnectOptions::AGENT).await?;
         let (frames_tx, frames_rx) = mpsc::channel::<Bytes>(SEND_QUEUE);
-        let path = format!("{}?id={}", paths::LOGS, subscription.id);
+        let path = format!("{}?id={}&can_search=true", paths::LOGS, subscription.id);
         let mut commands = connection.send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx)).await?.into_body();
         let mut decoder = FrameDecoder::default();
         let sender =
@@ -110,13 +130,36 @@ impl LogReader {
                 Some(LogCommand::Credit(bytes)) => sender.credit.add_permits(bytes as usize),
                 Some(LogCommand::Read(requested)) => {
                     let mut containers = self.worker.containers(requested.iter().map(|log| log.task).collect()).await;
+                    let mut removed = Vec::new();
                     for log in requested {
-                        let container = containers.remove(&log.task);
-                        logs.spawn(send_log(Arc::clone(&self.executor), log, container, sender.clone()));
+                        match containers.remove(&log.task) {
+                            Some(container) => drop(logs.spawn(send_log(self.sources.clone(), log, Some(container), sender.clone()))),
+                            None => removed.push(send_log(self.sources.clone(), log, None, sender.clone())),
+                        }
                     }
+                    // One after the other, so that the first task of a crash loop comes first.
+                    logs.spawn(async move {
+                        for log in removed {
+                            log.await?;
+                        }
+                        Ok(())
+                    });
+                }
+                Some(LogCommand::ListKept(selector)) => {
+                    sender.send(&LogMessage::Kept(self.list_kept(selector).await?)).await;
                 }
             }
         }
+    }
+
+    /// Includes the containers, because a task leaves the state before its log is kept. They are listed first, so that none is missed.
+    async fn list_kept(&self, selector: KeptLogSelector) -> Result<Vec<KeptLog>, SubscriptionError> {
+        let node = self.dialer.node_id;
+        let mut of_containers = self.sources.executor.list_logs(node).await?;
+        of_containers.retain(|log| selector.matches(log));
+        let mut logs = self.sources.archive.list(node, selector).await.map_err(SubscriptionError::List)?;
+        logs.append(&mut of_containers);
+        Ok(logs)
     }
 }
 
@@ -145,28 +188,23 @@ impl LogSender {
 }
 
 /// Sends the log of one task. Returns temporary engine errors, which the client must not see. Other errors go to the manager.
-async fn send_log(
-    executor: Arc<dyn Executor>,
-    log: TaskLog,
-    container: Option<ContainerId>,
-    sender: LogSender,
-) -> Result<(), ExecutorError> {
+async fn send_log(sources: LogSources, log: TaskLog, container: Option<ContainerId>, sender: LogSender) -> Result<(), ExecutorError> {
     let _permit = if log.options.follow { None } else { sender.concurrency.acquire().await.ok() };
-    let error = match container {
-        Some(container) => match send_chunks(&*executor, &log, &container, &sender).await {
-            Ok(()) => String::new(),
-            Err(error) if error.is_temporary() => return Err(error),
-            Err(error) => chain(&error),
-        },
-        // The container was removed.
-        None => String::new(),
+    let error = match send_chunks(&sources, &log, container, &sender).await {
+        Ok(()) => String::new(),
+        Err(error) if error.is_temporary() => return Err(error),
+        Err(error) => chain(&error),
     };
     sender.send(&LogMessage::Ended { task: log.task, error }).await;
     Ok(())
 }
 
-async fn send_chunks(executor: &dyn Executor, log: &TaskLog, container: &ContainerId, sender: &LogSender) -> Result<(), ExecutorError> {
-    let mut chunks = executor.logs(container, &log.options).await?;
+async fn send_chunks(sources: &LogSources, log: &TaskLog, container: Option<ContainerId>, sender: &LogSender) -> Result<(), ExecutorError> {
+    // A container with a kept log is being removed.
+    let mut chunks = match container {
+        Some(container) if !sources.archive.contains(log.task).await => sources.executor.logs(&container, &log.options).await?,
+        _ => sources.archive.read(log.task, &log.options).await?,
+    };
     while let Some(chunk) = chunks.next().await {
         if !sender.send_entries(log.task, &chunk?).await {
             break;

@@ -26,6 +26,8 @@ pub(crate) struct Paths {
     pub(crate) resolvers: PathBuf,
     /// The images that restricted stacks have pulled.
     pub(crate) confirmed_images: PathBuf,
+    /// The logs of removed tasks.
+    pub(crate) kept_logs: PathBuf,
     pub(crate) manager: ManagerDir,
     pub(crate) manager_socket: PathBuf,
     /// The manager process holds this file locked.
@@ -48,6 +50,7 @@ impl Paths {
             task_sockets: state_dir.join("task-sockets"),
             resolvers: state_dir.join("resolvers"),
             confirmed_images: state_dir.join("confirmed-images.json"),
+            kept_logs: state_dir.join("kept-logs"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
             manager_lock: state_dir.join("manager.lock"),
@@ -75,6 +78,7 @@ impl Paths {
         self.wipe_manager()?;
         remove_dir(&self.worker)?;
         remove_dir(&self.resolvers)?;
+        remove_dir(&self.kept_logs)?;
         remove_file(&self.confirmed_images)?;
         // The WireGuard key belongs to one membership.
         remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;

@@ -1,6 +1,6 @@
 //! The labels of a task's container. The executor writes them, and the gateway reads them.
 
-use swarm_types::{PortConfig, PublishMode};
+use swarm_types::{PortConfig, PublishMode, TaskId};
 
 pub(crate) const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
 pub(crate) const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
@@ -17,6 +17,9 @@ pub(crate) const LABEL_PORTS: &str = "com.docker.swarm.ports";
 /// The reference that the client gave, on a container that was created from the agent's tag of that image.
 pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
 
+/// The stack of the task's service, for the log that outlives the container. The operator's `com.docker.stack.namespace` proves nothing.
+pub(crate) const LABEL_STACK: &str = "com.docker.swarm.stack";
+
 /// Names the restricted stack that has created a volume.
 pub(crate) const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
 
@@ -24,6 +27,16 @@ pub(crate) const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
 /// The container's name excludes the containers that inherit the label from a committed image.
 pub(crate) fn creator_text(driver: &str, container_name: &str) -> String {
     format!("{driver}/{container_name}")
+}
+
+/// Formats the value of [`LABEL_STACK`]. The task's id excludes a value that an image or a spec has brought.
+pub(crate) fn stack_text(task: TaskId, stack: &str) -> String {
+    format!("{task}/{stack}")
+}
+
+/// Parses the value of [`LABEL_STACK`].
+pub(crate) fn parse_stack(task: TaskId, text: &str) -> Option<&str> {
+    text.strip_prefix(task.as_str())?.strip_prefix('/')
 }
 
 /// Formats the value of [`LABEL_PORTS`]: `8080:80/tcp,5353:53/udp`.

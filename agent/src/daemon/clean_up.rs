@@ -7,6 +7,7 @@ use crate::{
     config::Config,
     executor::{Executor, ExecutorError, stop_and_remove_all},
     identity::record::RecordFile,
+    log_files::LogArchive,
 };
 use swarm_pki::CertStore;
 use swarm_types::NodeId;
@@ -25,7 +26,9 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
     let _lock = StateLock::acquire(&paths.lock)?;
     with_runtime(async {
         stop_orphaned_manager(config, &paths).await;
-        let (executor, networks, network_loops) = prepare_containers(config, &paths, InheritedSockets::from_environment().await, None)?;
+        let inherited = InheritedSockets::from_environment().await;
+        let log_archive = LogArchive::new(paths.kept_logs.clone());
+        let (executor, networks, network_loops) = prepare_containers(config, &paths, inherited, None, log_archive)?;
         let removal = async {
             let mut errors = Vec::new();
             match RecordFile::new(&paths.state_dir).load().map(|record| record.and_then(|record| record.node_id)) {

@@ -19,6 +19,7 @@ use crate::{
     host_context::HostContext,
     images::Images,
     listener::{BindError, Listener, ServerTlsError, server_tls},
+    log_files::LogArchive,
     metrics::{self, Metrics},
     network::{EngineNetworks, NetworkError, Networks, driver_name},
     node::Node,
@@ -112,7 +113,8 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let metrics_listener = OptionFuture::from(config.metrics_addr.as_ref().map(|addr| Listener::bind(addr, None))).await.transpose()?;
 
     let images = Images::new(config.docker_host.clone(), paths.state_dir.clone());
-    let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited, Some(images.clone()))?;
+    let log_archive = LogArchive::new(paths.kept_logs.clone());
+    let (executor, networks, network_loops) = prepare_containers(&config, &paths, inherited, Some(images.clone()), log_archive.clone())?;
     let engine = Engine::new(config.docker_host.clone());
 
     let loops = TaskTracker::new();
@@ -156,6 +158,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         paths: paths.clone(),
         executor,
         images: images.clone(),
+        log_archive,
         networks: networks.clone(),
         description: described,
         driver_fault,
@@ -207,12 +210,13 @@ fn prepare_containers(
     paths: &Paths,
     mut inherited: InheritedSockets,
     images: Option<Images>,
+    log_archive: LogArchive,
 ) -> Result<(Arc<DockerExecutor>, Networks, impl Future<Output = ()> + use<>), DaemonError> {
     let docker_host = config.docker_host.to_string();
     let engine_error = |reason| DaemonError::Engine { host: docker_host.clone(), reason };
     let executor = DockerExecutor::connect(&docker_host, &driver_name(&paths.state_dir), &paths.resolvers)
         .map_err(|error| engine_error(chain(&error)))?;
-    let executor = executor.with_task_sockets(paths.task_sockets.clone());
+    let executor = executor.with_task_sockets(paths.task_sockets.clone()).with_log_archive(log_archive);
     let executor = Arc::new(
         executor
             .with_images(images, paths.confirmed_images.clone())

@@ -24,13 +24,13 @@ mod pull_failure;
 mod throttle;
 
 pub use crate::engine_error::{ExecutorError, ExecutorFuture};
+pub use crate::log_files::LogChunks;
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
 pub use docker::DockerExecutor;
 pub use files::{FilesError, TaskFile, task_files};
 pub use local_data::{CopyObservation, LocalData, ProtectedVolumes};
 pub use pull_failure::PullFailure;
 
-use bytes::Bytes;
 use futures_util::{
     StreamExt as _,
     future::{BoxFuture, join_all},
@@ -38,11 +38,8 @@ use futures_util::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, time::Duration};
-use swarm_protocol::{LogOptions, StartPriority, proxy::RoutedTask};
+use swarm_protocol::{LogOptions, StartPriority, logs::KeptLog, proxy::RoutedTask};
 use swarm_types::{NodeDescription, NodeId, PortConfig, TaskId};
-
-/// The stream ends after an error.
-pub type LogChunks = BoxStream<'static, Result<Bytes, ExecutorError>>;
 
 pub trait Executor: Send + Sync + 'static {
     /// Leaves `tls_info` empty.
@@ -99,7 +96,7 @@ pub trait Executor: Send + Sync + 'static {
     /// Reads the grace period from the container, for a task whose spec is unknown. Zero if the container does not exist.
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;
 
-    /// Kills and removes a container with its anonymous volumes. Succeeds if it does not exist.
+    /// Kills and removes a container with its anonymous volumes, and keeps the end of its log. Succeeds if it does not exist.
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
     /// Whether the task's secret and config files exist. They are in memory, so a reboot removes them.
@@ -133,6 +130,11 @@ pub trait Executor: Send + Sync + 'static {
     /// the container. A missing container has an empty log.
     fn logs<'a>(&'a self, _id: &'a ContainerId, _options: &'a LogOptions) -> ExecutorFuture<'a, LogChunks> {
         Box::pin(async { Ok(futures_util::stream::empty().boxed()) })
+    }
+
+    /// Describes the logs of the node's containers, as they will be kept.
+    fn list_logs(&self, _node: NodeId) -> ExecutorFuture<'_, Vec<KeptLog>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Finds a container by its task label, for an agent that lost its records.

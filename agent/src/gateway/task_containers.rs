@@ -2,7 +2,7 @@
 
 use crate::{
     network::RESOLV_CONF,
-    task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_TASK_ID, parse_ports},
+    task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, parse_ports},
 };
 use serde_json::{Value, json};
 use swarm_protocol::images::ImageName;
@@ -80,6 +80,7 @@ fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
     let Some(labels) = labels.and_then(Value::as_object_mut).filter(|labels| labels.contains_key(LABEL_TASK_ID)) else { return Vec::new() };
     labels.remove(LABEL_CREATOR);
     labels.remove(LABEL_NETWORKS);
+    labels.remove(LABEL_STACK);
     // A container of a committed task inherits the label of the ports, but not the ports.
     let ports = labels.remove(LABEL_PORTS).filter(|_| labels[LABEL_TASK_ID] != "").unwrap_or_default();
     parse_ports(ports.as_str().unwrap_or_default()).collect()

@@ -72,7 +72,7 @@ impl SessionRunner {
             local_manager_addrs: self.local_manager_addrs.clone(),
             managers: self.managers.clone(),
         };
-        let logs = LogReader { dialer: dialer.clone(), executor: Arc::clone(&self.host.executor), worker: worker.clone() };
+        let logs = LogReader::new(&self.host, dialer.clone(), worker.clone());
         let _image_sharing = self.host.images.join(ImageRpc { dialer: dialer.clone(), session: self.state.subscribe() });
         let hints = HintListener {
             listen_addr: self.listen_addr,

@@ -34,7 +34,7 @@ pub(super) struct Engine {
     docker: Docker,
     pub(super) api: ApiVersion,
     /// Identifies the connection, so that a late error does not drop a newer one.
-    serial: u64,
+    pub(super) serial: u64,
 }
 
 impl Engine {

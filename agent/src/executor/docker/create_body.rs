@@ -6,7 +6,7 @@ pub(super) mod sidecar;
 use super::super::{Attachment, ContainerConfig, ExecutorError, container_config::stop_grace};
 use super::image::familiar_reference;
 use crate::network::{OPTION_ADDRESS, OPTION_ADDRESS_IPV6, RESOLV_CONF, Resolver};
-use crate::task_labels::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_TASK_ID, ports_text};
+use crate::task_labels::{LABEL_NETWORKS, LABEL_NODE_ID, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID, ports_text, stack_text};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bollard::models::{
     ContainerCreateBody, EndpointSettings, HealthConfig, HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, Mount, MountBindOptions,
@@ -100,7 +100,8 @@ fn labels(config: &ContainerConfig) -> HashMap<String, String> {
     ];
     let network_count = (config.network_count() > 1).then(|| (LABEL_NETWORKS, config.network_count().to_string()));
     let ports = (!config.mesh_ports.is_empty()).then(|| (LABEL_PORTS, ports_text(&config.mesh_ports)));
-    let system = system.into_iter().chain(network_count).chain(ports).map(|(key, value)| (key.to_owned(), value));
+    let stack = config.stack.as_ref().map(|stack| (LABEL_STACK, stack_text(config.task_id, stack)));
+    let system = system.into_iter().chain(network_count).chain(ports).chain(stack).map(|(key, value)| (key.to_owned(), value));
     config.spec.labels.clone().into_iter().chain(system).collect()
 }
 

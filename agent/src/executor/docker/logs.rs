@@ -4,6 +4,9 @@
 //! lines, but a truncated body looks like a complete one. At EOF the reader therefore checks that the engine responds, and that a followed
 //! container has exited.
 
+pub(super) mod limit;
+pub(super) mod stored;
+
 use super::{
     super::{ContainerId, ExecutorError, LogChunks, Phase},
     client::EngineClient,

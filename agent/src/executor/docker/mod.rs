@@ -32,6 +32,7 @@ use super::{
 use crate::{
     Endpoint,
     images::Images,
+    log_files::LogArchive,
     network::{NetworkStatus, Networks, TaskIsolation, host_network::Ipv6Egress},
     task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
@@ -95,11 +96,14 @@ pub struct DockerExecutor {
     stop_throttle: Throttle,
     /// Announces each attempted start or removal to the readers of followed logs.
     started_or_removed: broadcast::Sender<ContainerId>,
+    log_limit: logs::limit::LogLimit,
+    log_archive: Option<LogArchive>,
     driver: EngineDriver,
     api_sockets: ApiSockets,
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: stop_origin::LiveRestore,
+    disk_state: describe::DiskState,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
     egress: OnceLock<Ipv6Egress>,
@@ -125,11 +129,14 @@ impl DockerExecutor {
             // A slow stop waits for its grace period.
             stop_throttle: Throttle::new(CONCURRENT_STOPS_MAX, None),
             started_or_removed: broadcast::Sender::new(NOTIFICATIONS_MAX),
+            log_limit: logs::limit::LogLimit::new(driver),
+            log_archive: None,
             driver: EngineDriver::new(driver),
             api_sockets: ApiSockets::default(),
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: stop_origin::LiveRestore::default(),
+            disk_state: describe::DiskState::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
             egress: OnceLock::new(),
@@ -160,6 +167,11 @@ impl DockerExecutor {
         self.confirmed_images = ConfirmedImages::load(confirmations);
         self.images.shared = images;
         self
+    }
+
+    /// Without an archive, the log of a task ends with its container.
+    pub(crate) fn with_log_archive(self, archive: LogArchive) -> Self {
+        Self { log_archive: Some(archive), ..self }
     }
 
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
@@ -218,6 +230,7 @@ impl DockerExecutor {
         let mut body = create_body::create_body(config, &setup, engine.api)?;
         body.labels.get_or_insert_default().insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
+        self.log_limit.apply(&self.client, &engine, &mut body).await?;
         if let Some(primary) = &config.primary {
             let inspected = self.client.inspect_container(&engine, &primary.name).await?;
             create_body::sidecar::join_primary(&mut body, config, primary, inspected, &self.resolver_dir)?;
@@ -301,7 +314,10 @@ impl Executor for DockerExecutor {
             let info = engine.docker().info().await.map_err(|error| self.client.classify_error(&engine, error))?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
             let devices = if self.client.is_local() { describe::devices(&info).await } else { Vec::new() };
-            Ok(NodeDescription { devices, ..describe::description(info, &describe::managed_plugins(&self.client, &engine).await) })
+            let disk_full = self.client.is_local() && self.disk_state.observe(&info).await;
+            let mut description = describe::description(info, &describe::managed_plugins(&self.client, &engine).await);
+            description.engine.disk_full = disk_full;
+            Ok(NodeDescription { devices, ..description })
         })
     }
 
@@ -392,6 +408,9 @@ impl Executor for DockerExecutor {
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()> {
         Box::pin(self.stop_throttle.run(StartPriority::First, async move {
             let engine = self.client.engine().await?;
+            if let Some(archive) = &self.log_archive {
+                logs::stored::keep(&self.client, id, archive).await;
+            }
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
             let docker = engine.docker();
             let mut removed = docker.remove_container(id.as_str(), Some(options.clone())).await;
@@ -490,8 +509,16 @@ impl Executor for DockerExecutor {
             if options.follow {
                 logs::until_started(&self.client, &self.started_or_removed, id).await?;
             }
-            logs::read(&self.client, id, options).await
+            if options.is_search() {
+                logs::stored::search(&self.client, id, options).await
+            } else {
+                logs::read(&self.client, id, options).await
+            }
         })
+    }
+
+    fn list_logs(&self, node: NodeId) -> ExecutorFuture<'_, Vec<swarm_protocol::logs::KeptLog>> {
+        Box::pin(logs::stored::list(&self.client, node))
     }
 
     fn find(&self, task: TaskId) -> ExecutorFuture<'_, Option<Container>> {

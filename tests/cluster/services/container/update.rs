@@ -146,7 +146,6 @@ fn remove_settings(cluster: &Cluster, before: &TaskContainer) -> Result<()> {
             "/HostConfig/CapAdd",
             "/HostConfig/CapDrop",
             "/HostConfig/PortBindings",
-            "/HostConfig/LogConfig/Config",
             "/HostConfig/NanoCpus",
             "/HostConfig/Memory",
             "/HostConfig/MemorySwap",
@@ -159,7 +158,7 @@ fn remove_settings(cluster: &Cluster, before: &TaskContainer) -> Result<()> {
     )?;
     let expected = json!({
         "/Config/Healthcheck/Test": ["NONE"],
-        "/HostConfig/LogConfig/Type": "json-file",
+        "/HostConfig/LogConfig": {"Type": "json-file", "Config": {"max-file": "5", "max-size": "20m"}},
     });
     expect_fields(&bare.container, &expected)?;
     ensure!(bare.container["Config"]["Hostname"] != "second");

@@ -1,0 +1,122 @@
+//! Reads and writes the format of the log driver `json-file`, which the kept logs have too.
+
+use super::filter::{EntryFilter, timed_entries};
+use bytes::BytesMut;
+use serde::{Deserialize, Serialize};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{self, Read, Seek as _, SeekFrom},
+    os::unix::fs::MetadataExt as _,
+};
+use swarm_engine_api::percent_encode;
+use swarm_files::ignore_not_found;
+use swarm_protocol::logs::{CHUNK_BYTES, ENTRY_BYTES_MAX};
+
+/// The entries of one block then nearly fit into one chunk.
+const BLOCK_BYTES: u64 = CHUNK_BYTES as u64;
+/// A longer line is damaged, because the engine splits a text at 16 KiB.
+const LINE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
+
+/// Blocking input with one entry per line.
+pub(crate) type JsonLines = Box<dyn Read + Send>;
+
+#[derive(Serialize, Deserialize)]
+struct JsonEntry<'a> {
+    #[serde(default, borrow)]
+    log: Cow<'a, str>,
+    stream: &'a str,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    attrs: BTreeMap<String, String>,
+    time: &'a str,
+}
+
+/// Returns the last `bytes_max` that the log at `path` and its rotated files have now. Later writes and rotations do not change them.
+/// `file_count` includes the current file. Blocks.
+pub(crate) fn open_json_files(path: &str, file_count: usize, mut bytes_max: u64) -> io::Result<JsonLines> {
+    let mut lines: JsonLines = Box::new(io::empty());
+    let mut inodes = BTreeSet::new();
+    // A rotation moves each file to a higher number, so this order can meet a file twice, but misses none.
+    for number in 0..file_count.max(1) {
+        let file = if number == 0 { Some(File::open(path)?) } else { ignore_not_found(File::open(format!("{path}.{number}")))? };
+        let Some(mut file) = file else { continue };
+        let metadata = file.metadata()?;
+        if inodes.insert(metadata.ino()) {
+            let length = metadata.len().min(bytes_max);
+            bytes_max -= length;
+            file.seek(SeekFrom::Start(metadata.len() - length))?;
+            lines = Box::new(file.take(length).chain(lines));
+        }
+    }
+    Ok(lines)
+}
+
+/// Appends entries without attributes.
+pub(crate) fn write_json_lines(entries: &[u8], out: &mut Vec<u8>) {
+    for (output, time, text) in timed_entries(entries) {
+        let stream = if output == 2 { "stderr" } else { "stdout" };
+        let entry = JsonEntry { log: String::from_utf8_lossy(text), stream, attrs: BTreeMap::new(), time };
+        serde_json::to_writer(&mut *out, &entry).expect("an entry has only texts");
+        out.push(b'\n');
+    }
+}
+
+pub(super) struct JsonScanner {
+    input: JsonLines,
+    filter: EntryFilter,
+    /// Starts with the incomplete line of the previous block.
+    block: Vec<u8>,
+}
+
+impl JsonScanner {
+    pub(super) fn new(input: JsonLines, filter: EntryFilter) -> Self {
+        Self { input, filter, block: Vec::new() }
+    }
+
+    /// Appends the entries of one block that pass. Returns `false` at the end of the input. Blocks.
+    pub(super) fn scan_block(&mut self, chunk: &mut BytesMut) -> io::Result<bool> {
+        self.block.reserve(CHUNK_BYTES);
+        if (&mut self.input).take(BLOCK_BYTES).read_to_end(&mut self.block)? == 0 {
+            return Ok(false);
+        }
+        let complete = memchr::memrchr(b'\n', &self.block).map_or(0, |feed| feed + 1);
+        let lines = &self.block[..complete];
+        if self.filter.may_match(lines) {
+            let mut start = 0;
+            for end in memchr::memchr_iter(b'\n', lines) {
+                self.scan_line(&lines[start..end], chunk);
+                start = end + 1;
+            }
+        }
+        self.block.drain(..complete);
+        if self.block.len() > LINE_BYTES_MAX {
+            self.block.clear();
+        }
+        Ok(true)
+    }
+
+    /// Skips a line that is cut off: the first one of a kept log, or one that a full disk or a power cut has damaged.
+    fn scan_line(&self, line: &[u8], chunk: &mut BytesMut) {
+        if !self.filter.may_match(line) {
+            return;
+        }
+        let Ok(JsonEntry { log, stream, attrs, time }) = serde_json::from_slice(line) else { return };
+        let attributes = if self.filter.options.details { format_attributes(&attrs) } else { String::new() };
+        self.filter.put(if stream == "stderr" { 2 } else { 1 }, &pad_time(time), attributes.as_bytes(), log.as_bytes(), chunk);
+    }
+}
+
+fn format_attributes(attributes: &BTreeMap<String, String>) -> String {
+    let encode = |text: &str| percent_encode(text).replace("%20", "+");
+    Vec::from_iter(attributes.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value)))).join(",") + " "
+}
+
+/// The file omits the trailing zeros, and the engine's API has all nine decimals.
+fn pad_time(time: &str) -> Cow<'_, str> {
+    let Some(bare) = time.strip_suffix('Z') else { return time.into() };
+    match bare.split_once('.').unwrap_or((bare, "")) {
+        (_, fraction) if fraction.len() == 9 => time.into(),
+        (seconds, fraction) => format!("{seconds}.{fraction:0<9}Z").into(),
+    }
+}

@@ -1,0 +1,27 @@
+//! Searches the logs of tasks on this host, and keeps those of removed containers. The executor and the reader of logs use it.
+//!
+//! Invariants:
+//! - All searches together use at most half of the cores, and take turns, so no pattern stalls the node or another search.
+//! - A search holds one block of its log in memory, and stops when its stream is dropped.
+//! - The kept logs are bounded in bytes, number and age (`retention.rs`). A failure to keep a log never prevents a removal.
+
+mod archive;
+mod filter;
+mod json_lines;
+mod retention;
+mod search;
+
+pub(crate) use archive::{EndedTask, KEPT_BYTES_PER_LOG, LogArchive};
+pub(crate) use filter::{EntryFilter, timed_entries};
+pub(crate) use json_lines::{JsonLines, open_json_files, write_json_lines};
+pub(crate) use search::{filter_chunks, read_json_lines, read_tail};
+
+use crate::engine_error::ExecutorError;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+
+/// Each chunk has complete entries. The stream ends after an error.
+pub type LogChunks = BoxStream<'static, Result<Bytes, ExecutorError>>;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! Decides which kept logs a node removes. Does no I/O.
+//!
+//! The service that takes the most space gives up a log first, so a crash loop displaces no log of a quiet service. Within a service, the
+//! first task that has ended with an exit code outlasts those that repeat it.
+
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, time::Duration};
+use swarm_protocol::logs::{KEPT_LOGS_MAX, KeptLog};
+use swarm_types::{NodeId, Timestamp};
+
+const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(super) const TOTAL_BYTES_MAX: u64 = 256 << 20;
+/// A smaller file counts with this size, which bounds the number of logs.
+const COUNTED_BYTES_MIN: u64 = TOTAL_BYTES_MAX / KEPT_LOGS_MAX as u64;
+/// The same exit code within this time is a repetition.
+const REPETITION_WINDOW: Duration = Duration::from_secs(3600);
+
+/// The first line of the file of a kept log.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct KeptLogHeader {
+    pub(super) log: KeptLog,
+    /// The logs of a former node of this host belong to another cluster.
+    pub(super) node: NodeId,
+    pub(super) exit_code: i64,
+    pub(super) ended_at: Timestamp,
+    pub(super) kept_at: Timestamp,
+    pub(super) is_repetition: bool,
+    #[serde(skip)]
+    pub(super) file_bytes: u64,
+}
+
+pub(super) fn is_repetition(new: &KeptLogHeader, kept: &[KeptLogHeader]) -> bool {
+    let is_similar = |old: &&KeptLogHeader| old.log.service == new.log.service && old.exit_code == new.exit_code;
+    kept.iter().filter(is_similar).any(|old| old.ended_at < new.ended_at && new.ended_at.since(old.ended_at) < REPETITION_WINDOW)
+}
+
+/// Returns the index of a log to remove, or `None` if all are within the limits. `kept` is in the order of `ended_at`.
+pub(super) fn plan_removal(kept: &[KeptLogHeader], now: Timestamp) -> Option<usize> {
+    if let Some(expired) = kept.iter().position(|header| now.since(header.kept_at) > AGE_MAX) {
+        return Some(expired);
+    }
+    let counted_bytes = |header: &KeptLogHeader| header.file_bytes.max(COUNTED_BYTES_MIN);
+    if kept.iter().map(counted_bytes).sum::<u64>() <= TOTAL_BYTES_MAX {
+        return None;
+    }
+    let mut services = BTreeMap::<&str, (u64, Vec<usize>)>::new();
+    for (index, header) in kept.iter().enumerate() {
+        let (bytes, indexes) = services.entry(&header.log.service_name).or_default();
+        *bytes += counted_bytes(header);
+        indexes.push(index);
+    }
+    // Among equal services, the one with the oldest log loses.
+    let (_, indexes) = services.into_values().max_by_key(|(bytes, indexes)| (*bytes, std::cmp::Reverse(indexes[0])))?;
+    // The newest log stays, so that the next one is known as a repetition.
+    let (_, older) = indexes.split_last()?;
+    older.iter().find(|index| kept[**index].is_repetition).or(indexes.first()).copied()
+}
