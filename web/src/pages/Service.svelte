@@ -127,6 +127,13 @@
     {/if}
   {/snippet}
 </Loaded>
+{#if source.error?.status === 404 && can("logs")}
+  {#if route.tab === "logs"}
+    <Logs kind="service" name={route.id} isRemoved />
+  {:else}
+    <p><a class="button" href={pathTo("services", route.id, "logs")}>Read the logs that the nodes have kept</a></p>
+  {/if}
+{/if}
 
 <style>
   dl {

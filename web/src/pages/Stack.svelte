@@ -76,3 +76,10 @@
     {/if}
   {/snippet}
 </Loaded>
+{#if source.error?.status === 404 && can("logs")}
+  {#if route.tab === "logs"}
+    <Logs kind="stack" name={route.id} isRemoved />
+  {:else}
+    <p><a class="button" href={pathTo("stacks", route.id, "logs")}>Read the logs that the nodes have kept</a></p>
+  {/if}
+{/if}

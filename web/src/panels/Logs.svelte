@@ -1,25 +1,28 @@
-<!-- @component Follows the log of a task, a service or a stack. -->
+<!-- @component Follows the log of a task, a service or a stack. The nodes apply the search and the times. -->
 <script lang="ts">
   import Anser from "anser";
   import { connection } from "../api/connection.svelte";
-  import { messageOf } from "../api/http";
+  import { messageOf, type Params } from "../api/http";
   import { readLogs } from "../api/logs";
   import type { LogLine } from "../api/schema";
   import Filter from "../components/Filter.svelte";
+  import Toggle from "../components/Toggle.svelte";
   import { createPalette } from "../lib/colours";
   import { download } from "../lib/download";
-  import { count, integer } from "../lib/format";
-  import { route } from "../lib/router.svelte";
+  import { count } from "../lib/format";
+  import { route, setParams } from "../lib/router.svelte";
   import { notifyError } from "../lib/toast.svelte";
   import LogText from "./LogText.svelte";
 
-  /** A search loads and covers this many lines. Older ones are dropped. */
+  /** Older lines are dropped. */
   const KEPT_LINES_MAX = 10_000;
   const LINES_PER_PAGE = 300;
   const RENDER_INTERVAL_MS = 150;
+  /** Each search makes the nodes read their logs, so it waits for a pause in the typing. */
+  const SEARCH_DELAY_MS = 300;
 
-  let { kind, name }: { kind: "stack" | "service" | "task"; name: string } = $props();
-  let lines = $state.raw<(LogLine & { plainText: string })[]>([]);
+  let { kind, name, isRemoved = false }: { kind: "stack" | "service" | "task"; name: string; isRemoved?: boolean } = $props();
+  let lines = $state.raw<LogLine[]>([]);
   /** The lines on the screen while it does not follow. */
   let frozen = $state.raw<typeof lines>();
   let shownMax = $state(LINES_PER_PAGE);
@@ -31,9 +34,15 @@
 
   const hueOf = createPalette();
   const search = $derived(route.param("search"));
-  const pattern = $derived(search ? new RegExp(`(${search.replace(/[^\w\s]/g, "\\$&")})`, "i") : undefined);
-  const tail = $derived(search ? KEPT_LINES_MAX : 1000);
-  const matching = $derived((frozen ?? lines).filter((line) => !pattern || pattern.test(line.plainText) || line.Task === search));
+  const literal = $derived(search.replace(/[\\.+*?()|[\]{}^$]/g, "\\$&"));
+  const pattern = $derived(search ? new RegExp(`(${literal})`, "i") : undefined);
+  const filters = $derived({
+    [kind]: route.id,
+    all: isRemoved || route.param("all") ? 1 : "",
+    since: toUtc(route.param("since")),
+    until: toUtc(route.param("until")),
+  });
+  const matching = $derived(frozen ?? lines);
   const shown = $derived(matching.slice(-shownMax));
 
   // After an outage the log loads anew, so no line is missing or doubled.
@@ -41,24 +50,33 @@
     void attempt;
     if (connection.state !== "live") return;
     const abort = new AbortController();
-    follow(abort.signal);
-    return () => abort.abort();
+    const params = { ...filters, grep: search && `(?i)${literal}`, tail: 1000, follow: filters.until || isRemoved ? "" : 1 };
+    const timer = setTimeout(() => follow(params, abort.signal), search ? SEARCH_DELAY_MS : 0);
+    return () => {
+      clearTimeout(timer);
+      abort.abort();
+    };
   });
 
   $effect(() => {
     if (shown.length && !frozen) viewport.scrollTop = viewport.scrollHeight;
   });
 
-  async function follow(signal: AbortSignal) {
+  /** The fields hold the local time. */
+  function toUtc(local: string) {
+    return new Date(local).toJSON() ?? "";
+  }
+
+  async function follow(params: Params, signal: AbortSignal) {
     let received: typeof lines = [];
     const timer = setInterval(() => (lines = received), RENDER_INTERVAL_MS);
     stream = "loading";
     failure = "";
     frozen = undefined;
     try {
-      for await (const batch of readLogs({ [kind]: route.id, tail, follow: 1 }, signal)) {
+      for await (const batch of readLogs(params, signal)) {
         stream = "open";
-        received = received.concat(batch.map((line) => ({ ...line, plainText: Anser.ansiToText(line.Text) }))).slice(-KEPT_LINES_MAX);
+        received = received.concat(batch).slice(-KEPT_LINES_MAX);
       }
     } catch (error) {
       if (signal.aborted) return;
@@ -74,7 +92,7 @@
     const parts: Blob[] = [];
     isDownloading = true;
     try {
-      for await (const batch of readLogs({ [kind]: route.id, tail: "all" })) {
+      for await (const batch of readLogs({ ...filters, tail: "all" })) {
         parts.push(new Blob(batch.map((line) => `${line.Time} ${line.Task}@${line.Node} ${Anser.ansiToText(line.Text)}\n`)));
       }
       download(`${name}.log`, parts);
@@ -97,7 +115,14 @@
 <section class="card" aria-label="Logs" aria-busy={stream === "loading"}>
   <header>
     <Filter label="Search the log" />
-    <small class="grow nowrap">{search && `${integer(matching.length)} of the last ${count((frozen ?? lines).length, "line")}`}</small>
+    {#each [["since", "From"], ["until", "To"]] as [param, label]}
+      <label class="row">
+        {label}
+        <input type="datetime-local" bind:value={() => route.param(param), (time) => setParams({ [param]: time ?? "" })} />
+      </label>
+    {/each}
+    <small class="grow nowrap">{search && count(matching.filter((line) => line.TaskID).length, "matching line")}</small>
+    {#if kind !== "task" && !isRemoved}<Toggle param="all" label="Removed tasks" />{/if}
     <button class="button" aria-pressed={!frozen} onclick={toggleFollow}>Follow</button>
     <button class="button" disabled={isDownloading} onclick={save}>Download</button>
   </header>
@@ -122,6 +147,9 @@
 </section>
 
 <style>
+  header {
+    flex-wrap: wrap;
+  }
   .log {
     height: max(320px, 100dvh - 262px);
     padding: 10px 0;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { visit } from "../browser.js";
-import { HOSTS, createService, runningTasks } from "../cluster.js";
+import { HOSTS, createService, runningTasks, swarm } from "../cluster.js";
 import { follow, press, see } from "../page.js";
 
 const MARKUP = "<b>bold</b>";
@@ -27,7 +27,7 @@ export default async function ({ logIn, checkAccessibility }) {
   assert.notEqual(await colourOf("apple"), await colourOf("pear"));
 
   await page.getByLabel("Search the log").fill("APPLE");
-  await see(page, "2 of the last 6 lines");
+  await see(page, "2 matching lines");
   assert.doesNotMatch(await log.innerText(), /pear/);
   await checkAccessibility(page);
 
@@ -54,5 +54,10 @@ export default async function ({ logIn, checkAccessibility }) {
   await checkAccessibility(shell);
   await shell.keyboard.type("exit 7\n");
   await see(shell, "The program has ended. Exit code 7.");
+  await see(log, "plum42");
+
+  await swarm("service rm farm_talk");
+  await visit(page, "services/farm_talk");
+  await follow(page, "Read the logs that the nodes have kept");
   await see(log, "plum42");
 }
