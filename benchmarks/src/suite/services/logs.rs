@@ -1,6 +1,7 @@
 //! Measures the wall time of `service logs` for many tasks on three hosts.
 //!
 //! Each swarm is read with its own client, and ours with the docker client too. Both use the same engines and logs of equal length.
+//! The last line compares two ways to find one line in our swarm.
 
 use crate::benchmark::{Benchmark, Options, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
@@ -20,6 +21,9 @@ pub(crate) const BENCHMARK: Benchmark =
 const TASKS: usize = 100;
 const TASKS_QUICK: usize = 20;
 const LINES: usize = 10_000;
+/// Only the last line of the task in slot 1 has it.
+const NEEDLE: &str = "last line of slot 1;";
+const SEARCH_RATIO_MAX: f64 = 0.1;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// A client that takes longer is killed and yields no figure.
 const READ_TIMEOUT_S: &str = "60";
@@ -35,6 +39,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut lines = Vec::new();
     let client = DockerRelease::Oldest.client()?;
     let by_docker = ours(&client)?;
+    let search = compare_searches(&url)?;
     cluster.api(1, &Request::new("DELETE", "/services/bench"))?.ok()?;
     let theirs = if options.quick {
         None
@@ -54,16 +59,40 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             ..Measurement::default()
         });
     }
+    lines.push(search);
     Ok(lines)
+}
+
+fn compare_searches(url: &str) -> Result<Measurement> {
+    let time = |arguments: &str| -> Result<Duration> {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("\"$0\" service logs {arguments}")]).arg(bin_dir()?.join("swarm")).env("DOCKER_HOST", url);
+        let started_at = Instant::now();
+        let output = command.output()?;
+        let took = started_at.elapsed();
+        let found = String::from_utf8_lossy(&output.stdout);
+        ensure!(output.status.success() && found.lines().count() == 1, "{arguments}: {}, {found}", output.status);
+        Ok(took)
+    };
+    let piped = time(&format!("bench | grep '{NEEDLE}'"))?;
+    let on_nodes = time(&format!("--grep '{NEEDLE}' bench"))?;
+    let ratio = on_nodes.as_secs_f64() / piped.as_secs_f64();
+    Ok(Measurement {
+        label: format!("one line with `--grep`; a pipe to `grep` takes {}", seconds(piped)),
+        ours: format!("{} ({ratio:.2} ×)", seconds(on_nodes)),
+        target: format!("≤ {SEARCH_RATIO_MAX} × the pipe"),
+        reached: Some(ratio <= SEARCH_RATIO_MAX),
+        ..Measurement::default()
+    })
 }
 
 /// Creates a service whose tasks write all their lines at once and then sleep.
 fn create_writers(tasks: usize, api: impl Fn(&Request) -> Result<Response>) -> Result<()> {
-    let script =
-        format!("yes 'a line of a usual length, as a web server writes them for each request' | head -n {LINES}; exec sleep infinity");
+    let line = "a line of a usual length, as a web server writes them for each request";
+    let script = format!("yes '{line}' | head -n {}; echo \"last line of slot $SLOT;\"; exec sleep infinity", LINES - 1);
     let spec = json!({
         "Name": "bench",
-        "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": ["sh", "-c", script], "StopGracePeriod": 0}},
+        "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": ["sh", "-c", script], "Env": ["SLOT={{.Task.Slot}}"], "StopGracePeriod": 0}},
         "Mode": {"Replicated": {"Replicas": tasks}},
     });
     api(&Request::post("/services/create", &spec))?.ok()?;
