@@ -9,6 +9,14 @@ pub(crate) fn unix_seconds(flag: &str, text: &str, now: Timestamp) -> CliResult<
     time(text, now).map_err(|error| CliError::new(format!("invalid value for {flag:?}: {error}")))
 }
 
+/// Converts the value of `flag` to RFC 3339, which our own endpoints expect.
+pub(crate) fn rfc_3339(flag: &str, text: &str, now: Timestamp) -> CliResult<String> {
+    let seconds = unix_seconds(flag, text, now)?;
+    let nanos = duration::parse(&format!("{seconds}s")).map_err(|_| CliError::new(format!("invalid value for {flag:?}: {text:?}")))?;
+    // The zero time would mean no limit.
+    Ok(Timestamp::from_nanos(nanos.max(1)).to_string())
+}
+
 /// Formats a time as RFC 3339 in UTC, without a fraction.
 pub(crate) fn to_seconds_text(time: Timestamp) -> String {
     let text = time.to_string();
@@ -52,6 +60,7 @@ mod tests {
         assert_eq!(time("10s", now).as_deref(), Ok("90.500000000"));
         assert_eq!(time("1970-01-01T00:00:05Z", now).as_deref(), Ok("5.000000000"));
         assert!(time("1970-01-02T03:04", now).is_ok() && time("1970-01-02", now).is_ok());
+        assert_eq!(rfc_3339("until", "1767323045.000000006", now).as_deref(), Ok("2026-01-02T03:04:05.000000006Z"));
         assert_eq!(time("soon", now), Err("failed to parse value as time or duration: \"soon\"".into()));
     }
 }

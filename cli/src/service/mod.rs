@@ -111,9 +111,9 @@ pub(crate) struct CreateArgs {
 #[derive(clap::Args, Debug)]
 pub(crate) struct LogsArgs {
     #[command(flatten)]
-    flags: logs::LogsFlags,
+    pub(crate) flags: logs::LogsFlags,
     #[arg(hide = true)]
-    target: Vec<String>,
+    pub(crate) target: Vec<String>,
 }
 
 #[derive(clap::Args, Debug)]

@@ -66,6 +66,9 @@ pub(crate) enum StackCommand {
     /// List stacks
     #[command(override_usage = "[OPTIONS]", alias = "list")]
     Ls(LsArgs),
+    /// Fetch the logs of a stack, including those of its removed tasks and services
+    #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack logs --since 1h --grep 'error|panic' shop")]
+    Logs(service::LogsArgs),
     /// List the tasks in the stack
     #[command(override_usage = "[OPTIONS] STACK")]
     Ps(PsArgs),
@@ -155,6 +158,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
             invocation.no_args(&args.args)?;
             ls::ls(args.format.as_deref(), args.all.unwrap_or_default(), cli).await
         }
+        StackCommand::Logs(args) => service::logs::stack_logs(&args.flags, one_stack(&args.target, invocation)?, cli).await,
         StackCommand::Ps(args) => {
             let stack = one_stack(&args.args, invocation)?;
             ps(&args.tasks, stack, cli).await

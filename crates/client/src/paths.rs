@@ -234,6 +234,8 @@ pub fn start_run(id: &str) -> String {
 pub fn start_terminal(id: &str) -> String {
     format!("/exec/{}/ws", percent_encode(id))
 }
+/// `GET`: Stream the log of a stack, a service or a task.
+pub const STREAM_LOGS: &str = "/swarm/logs/stream";
 /// `POST`: Suspend the schedule of a job.
 pub fn suspend_job(id: &str) -> String {
     format!("/swarm/services/{}/suspend", percent_encode(id))

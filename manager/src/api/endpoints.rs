@@ -327,10 +327,24 @@ declare_endpoints! {
     /// come later.
     /// - `tail`: The number of existing lines of all tasks together, or `all`. Among more than ten tasks, each has a limited share. The
     ///   default is `all`.
-    /// - `since`: A time in RFC 3339.
+    /// - `since`, `until`: A time in RFC 3339. `until` excludes `follow`.
+    /// - `grep`: A regular expression. The nodes send only the lines that match, and `tail` counts those.
+    /// - `all` (boolean): Adds the logs that the nodes have kept of removed tasks. The stack or the service may be a removed one.
     /// - `follow` (boolean): Keeps the response open for new lines, tasks and services.
     /// - `stack`, `service`, `task`
     endpoint("GET", "/swarm/logs", "swarm.logs", Logs, Read(logs::merged_logs)) => read_logs() -> 200 Lines<LogLine>;
+    /// Stream the log of a stack, a service or a task. Serves `swarm stack logs`, and `swarm service logs` with `--all`, `--grep` or
+    /// `--until`. Needs exactly one of `stack`, `service` and `task`. The response has no limits and no order between tasks.
+    /// - `tail`: The number of existing lines of each task, or `all`. The default is `all`.
+    /// - `since`, `until`: A time in RFC 3339. `until` excludes `follow`.
+    /// - `grep`: A regular expression. The nodes send only the lines that match, and `tail` counts those.
+    /// - `all` (boolean): Adds the logs that the nodes have kept of removed tasks. The stack or the service may be a removed one.
+    /// - `follow` (boolean): Keeps the response open for new lines, tasks and services.
+    /// - `timestamps` (boolean): Starts each line with its time.
+    /// - `details` (boolean): Adds Docker's attributes to each line, and `com.docker.swarm.slot.name` with `SERVICE.SLOT`.
+    /// - `stack`, `service`, `task`
+    /// - 200: Docker's multiplexed stream, also for a task with a terminal.
+    endpoint("GET", "/swarm/logs/stream", "swarm.logs", Logs, Read(logs::searched_logs)) => stream_logs() -> 200 Binary;
     endpoint("GET", "/tasks/{id}/logs", "task.logs", Logs, Read(logs::task_logs));
     endpoint("GET", "/networks", "network.list", Right::Read, Read(networks::list));
     endpoint("GET", "/networks/{id}", "network.inspect", Right::Read, Read(networks::inspect));

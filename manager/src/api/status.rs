@@ -86,8 +86,12 @@ pub enum LogsError {
     NegativeTail,
     #[error("could not parse since timestamp: strconv.ParseInt: parsing {0:?}: invalid syntax")]
     Since(String),
-    #[error("since must be a time in RFC 3339, such as 2026-01-02T03:04:05Z")]
-    SinceTime,
+    #[error("{0} must be a time in RFC 3339, such as 2026-01-02T03:04:05Z")]
+    Time(&'static str),
+    #[error("until and follow exclude each other")]
+    FollowUntil,
+    #[error(transparent)]
+    Pattern(#[from] swarm_protocol::logs::InvalidPattern),
     #[error("exactly one of the parameters stack, service and task is required")]
     Source,
 }

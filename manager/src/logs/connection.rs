@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use std::{collections::HashMap, convert::Infallible, sync::Arc, time::Duration};
 use swarm_protocol::{
     FrameDecoder, LogCommand, LogMessage, encode,
-    logs::{LOG_MESSAGE_BYTES_MAX, cost},
+    logs::{KEPT_LOGS_MAX, LOG_MESSAGE_BYTES_MAX, cost},
 };
 use swarm_types::{NodeId, TaskId};
 use tokio::sync::{Notify, mpsc};
@@ -20,6 +20,7 @@ type CommandSender = mpsc::Sender<Result<Bytes, Infallible>>;
 
 pub(super) struct IncomingConnection {
     pub(super) node: NodeId,
+    pub(super) can_search: bool,
     /// The connection closes when the node's certificate expires.
     pub(super) valid_for: Duration,
     pub(super) frames: BodyDataStream,
@@ -29,7 +30,7 @@ pub(super) struct IncomingConnection {
 pub(super) struct Connection {
     pub(super) logs: Arc<NodeLogs>,
     pub(super) out: LogOutput,
-    /// Notified when a log fails or the node's last log ends.
+    /// Notified when a log fails, the node's last log ends, or its list of kept logs arrives.
     pub(super) changed: Arc<Notify>,
     /// The bytes that the node may send before the client reads any.
     pub(super) credit: u32,
@@ -66,6 +67,9 @@ impl Connection {
         let mut all = self.logs.watch();
         all.mark_changed();
         send_command(&incoming.commands, &LogCommand::Credit(self.credit)).await?;
+        if let Some(selector) = self.logs.requested_listing().filter(|_| incoming.can_search) {
+            send_command(&incoming.commands, &LogCommand::ListKept(selector)).await?;
+        }
         loop {
             // Both branches are cancel-safe: a partial frame stays in the decoder.
             tokio::select! {
@@ -106,6 +110,14 @@ impl Connection {
                 if self.logs.end(requested.get(&task).ok_or(CloseReason::UnrequestedLog)?, error) {
                     self.changed.notify_one();
                 }
+                *received_data = true;
+                Ok(())
+            }
+            LogMessage::Kept(mut logs) => {
+                // The list also has the containers of the node.
+                logs.truncate(2 * KEPT_LOGS_MAX);
+                self.logs.receive_listing(logs).then_some(()).ok_or(CloseReason::UnrequestedLog)?;
+                self.changed.notify_one();
                 *received_data = true;
                 Ok(())
             }

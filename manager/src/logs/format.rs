@@ -2,11 +2,14 @@
 
 use super::LogQuery;
 use bytes::{Bytes, BytesMut};
+use swarm_engine_api::percent_encode;
 use swarm_protocol::logs::{Entry, InvalidEntry, put_entry};
 use swarm_types::{NodeId, ServiceId, TaskId, Timestamp};
 
 /// Only the manager sets these attributes, so a node cannot forge them.
 const ORIGIN_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+/// Part of the origin if the client requests it.
+const SLOT_ATTRIBUTE: &str = "com.docker.swarm.slot.name";
 const TIME_BYTES_MAX: usize = 40;
 
 /// Stream ids in Docker's frame header.
@@ -24,10 +27,22 @@ impl Origin {
         Self(format!("{of_node}={node},{of_service}={service},{of_task}={task}"))
     }
 
+    /// The origin of a warning about a whole node.
+    pub(super) fn of_node(node: NodeId) -> Self {
+        let [of_node, of_service, of_task] = ORIGIN_ATTRIBUTES;
+        Self(format!("{of_node}={node},{of_service}=,{of_task}="))
+    }
+
+    /// Adds `SERVICE.SLOT`.
+    pub(super) fn with_slot(self, service_name: &str, slot: u64) -> Self {
+        Self(format!("{},{SLOT_ATTRIBUTE}={}.{slot}", self.0, percent_encode(service_name)))
+    }
+
     /// Merges in the log driver's attributes, sorted by name.
     fn merge(&self, attributes: &str) -> String {
         let name = |pair: &&str| pair.split('=').next().unwrap_or_default().to_owned();
-        let attributes = attributes.split(',').filter(|pair| !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()));
+        let attributes =
+            attributes.split(',').filter(|pair| !ORIGIN_ATTRIBUTES.contains(&name(pair).as_str()) && name(pair) != SLOT_ATTRIBUTE);
         let mut all: Vec<&str> = self.0.split(',').chain(attributes).collect();
         all.sort_by_key(name);
         all.join(",")

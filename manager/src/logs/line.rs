@@ -5,8 +5,8 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use std::sync::Arc;
 use swarm_protocol::logs::{Entry, InvalidEntry};
-use swarm_state::{State, Task};
-use swarm_types::{NodeId, Timestamp};
+use swarm_state::State;
+use swarm_types::{NodeId, TaskId, Timestamp};
 
 /// The engine splits lines at this length. A longer text is cut.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -24,7 +24,8 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// The names come from the state, so neither a container nor its node can write the line of another task. A notice has empty names.
+/// The names come from the state, so neither a container nor its node can write the line of another task. Only a removed task has the name
+/// that its node has kept. A notice has empty names.
 #[derive(Debug, Default, Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TaskNames {
@@ -44,16 +45,20 @@ pub(super) enum LineStream {
 }
 
 impl TaskNames {
-    pub(super) fn of(state: &State, task: &Task, node: NodeId) -> Self {
-        let node = state.node(node).map_or(node.as_str(), |node| &node.api.description.hostname).to_owned();
-        let service = state.spec(task.spec).map_or("", |spec| &spec.service_name);
-        let name = if task.slot == 0 { format!("{service}.{node}") } else { format!("{service}.{}", task.slot) };
-        Self { task_id: task.id.to_string(), task: name, node }
+    pub(super) fn new(state: &State, node: NodeId, task: TaskId, service: &str, slot: u64) -> Self {
+        let node = Self::of_node(state, node).node;
+        let name = if slot == 0 { format!("{service}.{node}") } else { format!("{service}.{slot}") };
+        Self { task_id: task.to_string(), task: name, node }
+    }
+
+    pub(super) fn of_node(state: &State, node: NodeId) -> Self {
+        Self { node: state.node(node).map_or(node.as_str(), |node| &node.api.description.hostname).to_owned(), ..Self::default() }
     }
 
     /// Describes a log that failed with `error`, or else a node that does not connect.
     pub(super) fn describe_failure(&self, error: Option<&str>) -> String {
         match error {
+            Some(error) if self.task.is_empty() => format!("The logs of the node {} are missing: {error}", self.node),
             Some(error) => format!("The log of {} is not available: {error}", self.task),
             None => format!("The node {} does not respond, so the lines of its tasks are missing.", self.node),
         }

@@ -7,6 +7,8 @@
 //! - A client that does not read blocks only its own request, down to the engines. The data buffered for it is bounded.
 //! - When the client disconnects, the manager and the nodes stop reading at once.
 //! - A node may send only the requested logs of its own tasks. The manager adds the node, service and task ids.
+//! - A client gets a kept log only if its rights cover the stack of that log (`kept.rs`).
+//! - A node that cannot search is reported and not read, because it would send all lines.
 //! - A broken connection resumes after the last received entry. An unavailable node causes only a warning.
 //!
 //! As in Docker, entries of different tasks are not ordered. Only the JSON lines of [`Logs::read_lines`] begin in order.
@@ -14,6 +16,7 @@
 mod backlog;
 mod connection;
 mod format;
+mod kept;
 pub(crate) mod line;
 mod ordered;
 mod output;
@@ -22,6 +25,7 @@ mod selection;
 mod subscription;
 mod task_log;
 
+pub use kept::KeptLogScope;
 pub use query::{LogQuery, LogSource};
 pub use subscription::NodeNotifier;
 
@@ -37,6 +41,7 @@ use std::{
     time::Duration,
 };
 use subscription::Subscription;
+use swarm_protocol::LogSubscriptionQuery;
 use swarm_types::{NodeId, SubscriptionId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -107,13 +112,13 @@ impl Logs {
     pub async fn accept_connection(
         &self,
         node: NodeId,
-        subscription_id: SubscriptionId,
+        LogSubscriptionQuery { id, can_search }: LogSubscriptionQuery,
         valid_for: Duration,
         frames: Body,
     ) -> Option<Response> {
-        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&subscription_id).cloned()?;
+        let incoming_tx = self.subscriptions.lock().expect("the lock is not poisoned").get(&id).cloned()?;
         let (commands, commands_rx) = mpsc::channel(QUEUED_COMMANDS_MAX);
-        incoming_tx.send(IncomingConnection { node, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;
+        incoming_tx.send(IncomingConnection { node, can_search, valid_for, frames: frames.into_data_stream(), commands }).await.ok()?;
         Some(Response::new(Body::from_stream(ReceiverStream::new(commands_rx))))
     }
 }

@@ -33,20 +33,22 @@ pub(super) async fn send_lines(logs: &Logs, query: LogQuery, chunks_tx: &mpsc::S
     notice.into_iter().for_each(|notice| backlog.add(notice));
     let tail = Some(backlog.lines_per_task);
 
-    let (mut existing, lines_rx) = prepare(logs, LogQuery { follow: false, ..query.clone() }, TaskSelection::default());
+    let (mut existing, lines_rx) = prepare(logs, LogQuery { follow: false, tail, ..query.clone() }, TaskSelection::default());
     tasks.iter().filter(|_| tail != Some(0)).for_each(|task| existing.add_log(&state, task, query.since, tail));
     logs.start(existing);
-    let time_limit = if query.follow { FOLLOWED_BACKLOG_TIMEOUT } else { BACKLOG_TIMEOUT };
+    // The second subscription would not make up for a late kept log, and would repeat a slow search.
+    let is_urgent = query.follow && query.kept.is_none() && query.grep.is_empty();
+    let time_limit = if is_urgent { FOLLOWED_BACKLOG_TIMEOUT } else { BACKLOG_TIMEOUT };
     let is_complete = timeout(time_limit, collect(lines_rx, &mut backlog)).await.is_ok();
+    if !is_complete && (!query.follow || query.kept.is_some()) {
+        backlog.add(LogLine::notice("Some lines are left out, because their nodes did not send them in time."));
+    }
     if !query.follow {
-        if !is_complete {
-            backlog.add(LogLine::notice("Some lines are left out, because their nodes did not send them in time."));
-        }
         drop(state);
         return send_chunks(backlog.take_lines(), chunks_tx).await;
     }
 
-    let (mut followed, mut lines_rx) = prepare(logs, query.clone(), selection);
+    let (mut followed, mut lines_rx) = prepare(logs, LogQuery { kept: None, ..query.clone() }, selection);
     for task in tasks.into_iter().filter(|task| !(is_complete && task.status.state.is_terminal())) {
         match backlog.newest_time(task.id) {
             Some(newest) => followed.add_log(&state, task, newest, Some(backlog.lines_per_task + RESUME_TAIL)),

@@ -16,9 +16,12 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_protocol::{LogOptions, logs::CHUNK_BYTES};
+use swarm_protocol::{
+    LogOptions,
+    logs::{CHUNK_BYTES, KeptLog},
+};
 use swarm_state::{Event, Key, Object, State, Task};
-use swarm_types::{NodeId, NodeState, SubscriptionId, TaskId, Timestamp};
+use swarm_types::{NodeId, NodeState, ServiceId, SubscriptionId, TaskId, Timestamp};
 use tokio::{
     sync::{Notify, broadcast, mpsc},
     task::{AbortHandle, Id as LoopId, JoinSet},
@@ -37,7 +40,19 @@ const NODE_CREDIT_BYTES: (usize, usize) = (2 * CHUNK_BYTES, 16 * CHUNK_BYTES);
 
 const INCOMPLETE: &str = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: ";
 
+const CANNOT_SEARCH: &str = "its agent is too old to search logs";
+const CANNOT_LIST: &str = "its agent is too old to keep the logs of removed tasks";
+
 struct ClientDisconnected;
+
+/// What a line tells about its task.
+struct TaskIdentity<'a> {
+    node: NodeId,
+    task: TaskId,
+    service: Option<ServiceId>,
+    service_name: &'a str,
+    slot: u64,
+}
 
 /// Notifies nodes through their sessions, on any manager.
 pub trait NodeNotifier: Send + Sync {
@@ -99,12 +114,24 @@ impl Subscription {
     /// Runs until all logs end or the client disconnects.
     pub(super) async fn run(mut self, incoming_rx: mpsc::Receiver<IncomingConnection>) {
         if self.stream_logs(incoming_rx).await.is_ok()
-            && !self.reasons.is_empty()
+            && let Some(failure) = self.describe_failure()
             && let LogOutput::Docker(format, chunks_tx) = &self.out
         {
-            let failure = format.failure(&format!("{INCOMPLETE}{}", self.reasons.join(", ")));
             // The client may have disconnected.
-            let _ = chunks_tx.send(failure).await;
+            let _ = chunks_tx.send(format.failure(&failure)).await;
+        }
+    }
+
+    /// A name without any log is probably misspelt.
+    fn describe_failure(&self) -> Option<String> {
+        match &self.query.source {
+            _ if !self.reasons.is_empty() => Some(format!("{INCOMPLETE}{}", self.reasons.join(", "))),
+            _ if !self.tracked_tasks.is_empty() => None,
+            LogSource::RemovedService(name) => Some(format!("no such task or service, and no node has kept a log: {name}")),
+            LogSource::Stack(name) => {
+                self.store.state().stack_objects(name).next().is_none().then(|| format!("nothing found in stack: {name}"))
+            }
+            LogSource::Service(_) | LogSource::Task(_) => None,
         }
     }
 
@@ -114,12 +141,14 @@ impl Subscription {
         let out = self.out.clone();
         let mut notification: Option<BoxFuture<'static, ()>> = None;
         let mut is_first = true;
+        self.request_kept_logs(&self.store.state());
         loop {
             let state = self.store.state();
             if self.selection.is_none() && (is_first || self.query.follow) {
                 self.find_logs(&state, is_first);
             }
             is_first = false;
+            self.add_kept_logs(&state);
             self.report_failed_logs().await?;
             let next_scan = self.select_logs(&state).await?;
             let (absent, next_check) = self.check_nodes(&state).await?;
@@ -135,7 +164,11 @@ impl Subscription {
             // All branches are cancel-safe.
             tokio::select! {
                 () = out.closed() => return Err(ClientDisconnected),
-                Some(incoming) = incoming_rx.recv() => self.accept(incoming),
+                Some(incoming) = incoming_rx.recv() => {
+                    if self.check_version(incoming.node, incoming.can_search).await? {
+                        self.accept(incoming);
+                    }
+                }
                 Some(ended) = self.connections.join_next_with_id() => match ended {
                     Ok((id, received_data)) => self.handle_disconnect(id, received_data),
                     Err(error) => self.handle_disconnect(error.id(), false),
@@ -152,12 +185,39 @@ impl Subscription {
     fn find_logs(&mut self, state: &State, is_first: bool) {
         for task in self.query.source.tasks(state) {
             if task.node_id.is_some() && task.status.container_status.is_some() {
-                if self.tracked_tasks.insert(task.id) {
+                if !self.tracked_tasks.contains(&task.id) {
                     // `tail` does not apply to tasks that appear later.
                     self.add_log(state, task, self.query.since, self.query.tail.filter(|_| is_first));
                 }
             } else if !self.query.follow && self.query.source == LogSource::Task(task.id) && task.node_id.is_none() {
                 self.reasons.push(format!("task {} has not been scheduled", task.id));
+            }
+        }
+    }
+
+    /// Asks all nodes, because the state does not say where the removed tasks ran.
+    fn request_kept_logs(&mut self, state: &State) {
+        let Some(scope) = &self.query.kept else { return };
+        for node in state.nodes() {
+            self.nodes.entry(node.id()).or_insert_with(SourceNode::new).logs.request_listing(scope.selector.clone());
+        }
+    }
+
+    /// Adds the logs of the lists that have arrived.
+    fn add_kept_logs(&mut self, state: &State) {
+        let Some(scope) = &self.query.kept else { return };
+        let lists = self.nodes.iter().flat_map(|(id, source_node)| source_node.logs.take_listing().into_iter().map(move |log| (*id, log)));
+        // A node lists the tasks of existing services too, and must not speak for a task of another node.
+        let is_removed = |node: NodeId, log: &KeptLog| {
+            state.task(log.task).is_none_or(|task| task.node_id == Some(node) && task.service_id.and_then(|id| state.service(id)).is_none())
+        };
+        let listed: Vec<_> = lists.filter(|(node, log)| is_removed(*node, log) && scope.includes(state, log)).collect();
+        // The container may still exist. Only a search finds out by itself whether that has a terminal.
+        let until = if self.query.until.is_zero() { Timestamp::from_nanos(i64::MAX) } else { self.query.until };
+        for (node, KeptLog { task, service, service_name, slot, .. }) in listed {
+            if !self.tracked_tasks.contains(&task) {
+                let options = LogOptions { until, ..self.options(self.query.since, self.query.tail) };
+                self.add_cursor(state, &TaskIdentity { node, task, service: Some(service), service_name: &service_name, slot }, options);
             }
         }
     }
@@ -184,25 +244,62 @@ impl Subscription {
 
     pub(super) fn add_log(&mut self, state: &State, task: &Task, since: Timestamp, tail: Option<u64>) {
         let Some(node) = task.node_id else { return };
-        let container = state.spec(task.spec).and_then(|spec| spec.template.container_spec.as_ref());
+        let spec = state.spec(task.spec);
         let options = LogOptions {
             // A finished task writes nothing more, even if its container was never started.
             follow: self.query.follow && !task.status.state.is_terminal(),
-            stdout: self.query.stdout,
-            stderr: self.query.stderr,
-            details: self.query.details,
-            since,
-            tail,
-            tty: container.is_some_and(|container| container.tty),
+            tty: spec.and_then(|spec| spec.template.container_spec.as_ref()).is_some_and(|container| container.tty),
+            ..self.options(since, tail)
         };
-        let log = TaskLogCursor::new(task.id, Origin::new(node, task.service_id, task.id), TaskNames::of(state, task, node), options);
+        let service_name = spec.map_or("", |spec| &spec.service_name);
+        self.add_cursor(state, &TaskIdentity { node, task: task.id, service: task.service_id, service_name, slot: task.slot }, options);
+    }
+
+    fn options(&self, since: Timestamp, tail: Option<u64>) -> LogOptions {
+        let LogQuery { stdout, stderr, details, until, .. } = self.query;
+        LogOptions { follow: false, stdout, stderr, details, since, tail, tty: false, until, grep: self.query.grep.clone() }
+    }
+
+    fn add_cursor(&mut self, state: &State, identity: &TaskIdentity<'_>, options: LogOptions) {
+        let &TaskIdentity { node, task, service, service_name, slot } = identity;
+        let origin = Origin::new(node, service, task);
+        let origin = if self.query.names_slots { origin.with_slot(service_name, slot) } else { origin };
+        let log = TaskLogCursor::new(task, origin, TaskNames::new(state, node, task, service_name, slot), options);
         self.nodes.entry(node).or_insert_with(SourceNode::new).logs.add(log);
+        // A selection that follows has its own record, from which it drops the removed tasks.
+        if self.selection.is_none() || !self.query.follow {
+            self.tracked_tasks.insert(task);
+        }
+    }
+
+    /// Reports what an agent of 0.1 cannot do. Returns whether the subscription may use the connection.
+    async fn check_version(&mut self, node: NodeId, can_search: bool) -> Result<bool, ClientDisconnected> {
+        let Some(source_node) = self.nodes.get(&node).filter(|_| !can_search) else { return Ok(true) };
+        let is_search = self.options(self.query.since, None).is_search();
+        let error = if is_search {
+            let is_open = !source_node.logs.have_ended();
+            source_node.logs.abandon();
+            is_open.then_some(CANNOT_SEARCH)
+        } else {
+            source_node.logs.receive_listing(Vec::new()).then_some(CANNOT_LIST)
+        };
+        if let Some(error) = error {
+            let names = TaskNames::of_node(&self.store.state(), node);
+            self.report_incomplete(format!("node {node}: {error}"), &self.origin_of(node), &names, Some(error)).await?;
+        }
+        Ok(!is_search)
+    }
+
+    /// Docker's client looks up the task of each line, so a warning names a task if the node has one.
+    fn origin_of(&self, node: NodeId) -> Origin {
+        let first = self.nodes.get(&node).and_then(|source_node| source_node.logs.first());
+        first.map_or_else(|| Origin::of_node(node), |log| log.origin.clone())
     }
 
     async fn report_failed_logs(&mut self) -> Result<(), ClientDisconnected> {
         let failed: Vec<_> = self.nodes.values().flat_map(|source_node| source_node.logs.take_failed()).collect();
         for (log, error) in failed {
-            self.report_incomplete(format!("task {}: {error}", log.task), &log, Some(&error)).await?;
+            self.report_incomplete(format!("task {}: {error}", log.task), &log.origin, &log.names, Some(&error)).await?;
         }
         Ok(())
     }
@@ -225,7 +322,7 @@ impl Subscription {
             let deadline = source_node.disconnected_since + CONNECT_TIMEOUT;
             if !source_node.is_reported_missing && (is_down || deadline <= now) {
                 source_node.is_reported_missing = true;
-                missing.extend(source_node.logs.first().map(|log| (*id, log)));
+                missing.push(*id);
             }
             if is_down || (source_node.is_reported_missing && !self.query.follow) {
                 continue;
@@ -238,18 +335,25 @@ impl Subscription {
             }
             next_check = Some(next_check.map_or(due, |at| at.min(due)));
         }
-        for (node, log) in missing {
-            self.report_incomplete(format!("node {node} is not available"), &log, None).await?;
+        for node in missing {
+            let names = TaskNames::of_node(state, node);
+            self.report_incomplete(format!("node {node} is not available"), &self.origin_of(node), &names, None).await?;
         }
         Ok((absent, next_check))
     }
 
     /// Warns a following client immediately, and any other Docker client at the end. An unavailable node has no `error`.
-    async fn report_incomplete(&mut self, reason: String, log: &TaskLogCursor, error: Option<&str>) -> Result<(), ClientDisconnected> {
+    async fn report_incomplete(
+        &mut self,
+        reason: String,
+        origin: &Origin,
+        names: &TaskNames,
+        error: Option<&str>,
+    ) -> Result<(), ClientDisconnected> {
         let (format, chunks_tx) = match &self.out {
             LogOutput::Docker(format, chunks_tx) => (format, chunks_tx),
             LogOutput::Lines(lines_tx) => {
-                return lines_tx.send(vec![LogLine::notice(&log.names.describe_failure(error))]).await.map_err(|_| ClientDisconnected);
+                return lines_tx.send(vec![LogLine::notice(&names.describe_failure(error))]).await.map_err(|_| ClientDisconnected);
             }
         };
         if !self.query.follow {
@@ -259,7 +363,7 @@ impl Subscription {
         if !self.query.stderr {
             return Ok(());
         }
-        let warning = format.warning(&format!("{INCOMPLETE}{reason}"), &log.origin, crate::now());
+        let warning = format.warning(&format!("{INCOMPLETE}{reason}"), origin, crate::now());
         chunks_tx.send(warning).await.map_err(|_| ClientDisconnected)
     }
 
@@ -267,6 +371,7 @@ impl Subscription {
         let may_have_more = self.query.follow
             && match self.query.source {
                 LogSource::Stack(_) => true,
+                LogSource::RemovedService(_) => false,
                 LogSource::Service(id) => state.service(id).is_some(),
                 LogSource::Task(id) => state.task(id).is_some_and(|task| !task.status.state.is_terminal()),
             };

@@ -8,7 +8,10 @@ use std::{
     },
     time::Duration,
 };
-use swarm_protocol::{LogOptions, TaskLog};
+use swarm_protocol::{
+    LogOptions, TaskLog,
+    logs::{KeptLog, KeptLogSelector},
+};
 use swarm_types::{TaskId, Timestamp};
 use tokio::sync::watch;
 
@@ -53,13 +56,64 @@ impl TaskLogCursor {
 #[derive(Debug, Default)]
 pub(super) struct NodeLogs {
     all: watch::Sender<Vec<Arc<TaskLogCursor>>>,
-    /// The number of logs that have not ended.
+    /// The number of logs that have not ended. The list of kept logs counts as one until the subscription has taken it.
     open: AtomicUsize,
     /// Read errors that were not yet reported to the client.
     failed: Mutex<Vec<(Arc<TaskLogCursor>, String)>>,
+    listing: Mutex<Listing>,
+}
+
+/// The progress of the list of a node's kept logs.
+#[derive(Debug, Default)]
+enum Listing {
+    #[default]
+    Idle,
+    Requested(KeptLogSelector),
+    Received(Vec<KeptLog>),
 }
 
 impl NodeLogs {
+    /// Must precede the first connection.
+    pub(super) fn request_listing(&self, selector: KeptLogSelector) {
+        self.open.fetch_add(1, Ordering::Relaxed);
+        *self.listing.lock().expect("the lock is not poisoned") = Listing::Requested(selector);
+    }
+
+    pub(super) fn requested_listing(&self) -> Option<KeptLogSelector> {
+        match &*self.listing.lock().expect("the lock is not poisoned") {
+            Listing::Requested(selector) => Some(selector.clone()),
+            Listing::Idle | Listing::Received(_) => None,
+        }
+    }
+
+    /// Returns whether the list was requested.
+    pub(super) fn receive_listing(&self, logs: Vec<KeptLog>) -> bool {
+        let mut listing = self.listing.lock().expect("the lock is not poisoned");
+        let is_requested = matches!(*listing, Listing::Requested(_));
+        if is_requested {
+            *listing = Listing::Received(logs);
+        }
+        is_requested
+    }
+
+    pub(super) fn take_listing(&self) -> Vec<KeptLog> {
+        let mut listing = self.listing.lock().expect("the lock is not poisoned");
+        let Listing::Received(logs) = &mut *listing else { return Vec::new() };
+        let logs = std::mem::take(logs);
+        *listing = Listing::Idle;
+        self.open.fetch_sub(1, Ordering::Relaxed);
+        logs
+    }
+
+    /// Gives up the list and all logs that have not ended.
+    pub(super) fn abandon(&self) {
+        self.receive_listing(Vec::new());
+        self.take_listing();
+        for log in self.all.borrow().iter() {
+            self.end(log, String::new());
+        }
+    }
+
     pub(super) fn add(&self, log: TaskLogCursor) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.all.send_modify(|all| all.push(Arc::new(log)));

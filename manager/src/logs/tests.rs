@@ -1,5 +1,6 @@
 //! Tests log subscriptions with scripted agents and a store without Raft.
 
+mod kept;
 mod lines;
 
 use super::*;
@@ -43,18 +44,7 @@ fn service() -> ServiceId {
 }
 
 fn query() -> LogQuery {
-    LogQuery {
-        source: LogSource::Service(service()),
-        follow: false,
-        hides_attributes: false,
-        stdout: true,
-        stderr: true,
-        timestamps: false,
-        details: false,
-        framed: true,
-        since: Timestamp::default(),
-        tail: Some(3),
-    }
+    LogQuery { hides_attributes: false, framed: true, tail: Some(3), ..LogQuery::new(LogSource::Service(service())) }
 }
 
 impl World {
@@ -109,11 +99,14 @@ impl World {
         }
     }
 
-    async fn connect(&self, n: u8, subscription_id: SubscriptionId) -> Agent {
+    async fn connect(&self, n: u8, id: SubscriptionId) -> Agent {
+        self.connect_with(n, LogSubscriptionQuery { id, can_search: true }).await
+    }
+
+    async fn connect_with(&self, n: u8, query: LogSubscriptionQuery) -> Agent {
         let (frames, queue) = mpsc::channel::<Result<Bytes, Infallible>>(1000);
         let body = Body::from_stream(ReceiverStream::new(queue));
-        let response =
-            self.logs.accept_connection(node(n), subscription_id, Duration::from_secs(1000), body).await.expect("the subscription exists");
+        let response = self.logs.accept_connection(node(n), query, Duration::from_secs(1000), body).await.expect("the subscription exists");
         Agent { frames, commands: response.into_body().into_data_stream(), decoder: FrameDecoder::default(), credit: 0 }
     }
 }
@@ -132,6 +125,7 @@ impl Agent {
             match self.decoder.next_value().expect("a command") {
                 Some(LogCommand::Read(logs)) => return Some(logs),
                 Some(LogCommand::Credit(bytes)) => self.credit += u64::from(bytes),
+                Some(LogCommand::ListKept(_)) => {}
                 None => self.decoder.extend(&self.commands.next().await?.expect("bytes")),
             }
         }
@@ -189,7 +183,8 @@ async fn the_response_merges_the_logs_of_all_nodes() {
     texts.sort();
     assert_eq!(texts, ["a\n", "b\n"]);
     assert_eq!((one.next_read().await, two.next_read().await), (None, None));
-    assert!(world.logs.accept_connection(node(1), subscription_id, Duration::from_secs(1), Body::empty()).await.is_none());
+    let late = LogSubscriptionQuery { id: subscription_id, can_search: true };
+    assert!(world.logs.accept_connection(node(1), late, Duration::from_secs(1), Body::empty()).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,7 +280,7 @@ async fn a_client_that_does_not_read_stops_its_own_nodes_only() {
                 while agent.credit < CHUNK_BYTES as u64 {
                     match agent.decoder.next_value().expect("a command") {
                         Some(LogCommand::Credit(bytes)) => agent.credit += u64::from(bytes),
-                        Some(LogCommand::Read(_)) => {}
+                        Some(LogCommand::Read(_) | LogCommand::ListKept(_)) => {}
                         None => match agent.commands.next().await {
                             Some(Ok(chunk)) => agent.decoder.extend(&chunk),
                             _ => return sent,

@@ -19,11 +19,11 @@ use swarm_protocol::LogSubscriptionQuery;
 pub(super) async fn stream_logs(
     State(logs): State<Logs>,
     Extension(peer): Extension<Peer>,
-    Query(LogSubscriptionQuery { id }): Query<LogSubscriptionQuery>,
+    Query(query): Query<LogSubscriptionQuery>,
     body: Body,
 ) -> Result<Response, CallError> {
     let identity = caller(&peer)?;
     let valid_for = identity.not_after.duration_since(SystemTime::now()).unwrap_or_default();
-    let response = logs.accept_connection(node_of(identity)?, id, valid_for, body).await;
+    let response = logs.accept_connection(node_of(identity)?, query, valid_for, body).await;
     response.ok_or_else(|| CallError::new(StatusCode::NOT_FOUND, "the log subscription has ended"))
 }

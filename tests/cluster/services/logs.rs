@@ -111,6 +111,61 @@ fn unreadable_logs_report_the_reason(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["screen", "silent"])
 }
 
+fn nodes_search_files_and_other_drivers(cluster: &Cluster) -> Result<()> {
+    let flags = "--stop-grace-period 0s --constraint node.hostname==h3";
+    let script = "seq 3000; exec sleep infinity";
+    for (name, log) in [("rotated", "--log-opt max-size=50k --log-opt max-file=9"), ("binary", "--log-driver local")] {
+        create(cluster, &format!("--name {name} {flags} {log} {BUSYBOX} sh -c '{script}'"))?;
+    }
+    for name in ["rotated", "binary"] {
+        let search = |flags: &str| swarm(cluster, &format!("service logs --raw {flags} {name}"));
+        cluster.until("the first and the last line", TIMEOUT, || expect_stdout(search("--grep '^(1|3000)$'")?, "1\n3000"))?;
+        expect_stdout(search("--grep 999 --tail 2 --since 1h --until 0s")?, "1999\n2999")?;
+        expect_stdout(search("--until 1h")?, "")?;
+    }
+    let [piped, found] = ["", "--grep 'line 2'"].map(|grep| swarm(cluster, &format!("service logs -t --details {grep} talk"))?.ok());
+    let expected = Vec::from_iter(piped?.lines().filter(|line| line.ends_with("line 2")).map(str::to_owned)).join("\n");
+    let found = found?;
+    ensure!(sorted(&found) == sorted(&expected) && found.lines().count() == 3, "{found}\nis not\n{expected}");
+
+    let mut command = cluster.agent(1).swarm_command()?;
+    command.args(["service", "logs", "--follow", "--raw", "--tail", "1", "--grep", "999", "rotated"]);
+    let follower = LogFollower::start(cluster, "searched", command)?;
+    follower.wait_for_text(cluster, "2999\n")?;
+    swarm(cluster, "service exec rotated sh -c 'seq 9998 9999 >/proc/1/fd/1'")?.ok()?;
+    follower.wait_for_text(cluster, "9999\n")?;
+    ensure!(follower.stdout()? == "2999\n9998\n9999\n", "{}", follower.stdout()?);
+
+    remove(cluster, &["rotated", "binary"])?;
+    ["rotated", "binary"].into_iter().try_for_each(|name| {
+        cluster.until("the kept log", TIMEOUT, || {
+            expect_stdout(swarm(cluster, &format!("service logs --all --raw --grep '^(1|3000)$' {name}"))?, "1\n3000")
+        })
+    })
+}
+
+fn the_first_cause_of_a_crash_loop_outlives_its_stack(cluster: &Cluster) -> Result<()> {
+    let flags = "--name shop_db --label com.docker.stack.namespace=shop --constraint node.hostname==h3 --restart-delay 1ms";
+    let script = "[ -e /data/broken ] && echo repeated || echo first cause; touch /data/broken; exit 1";
+    create(cluster, &format!("{flags} --mount src=crash,dst=/data {BUSYBOX} sh -c '{script}'"))?;
+    cluster.until("a history without the first task", TIMEOUT, || {
+        let all = swarm(cluster, "service logs --all --raw shop_db")?.ok()?;
+        let of_history = swarm(cluster, "service logs --raw shop_db")?.ok()?;
+        ensure!(all.matches("first cause").count() == 1 && of_history.starts_with("repeated") && !of_history.contains("first"), "{all}");
+        Ok(())
+    })?;
+    swarm(cluster, "stack rm shop")?.ok()?;
+    ensure!(swarm(cluster, "stack logs shop")?.ok()?.contains("| repeated"), "the logs are missing while their containers are removed");
+    cluster.agent(3).restart()?;
+    for command in ["service logs --all shop_db", "stack logs shop"] {
+        cluster.until(command, TIMEOUT, || {
+            expect_stdout(swarm(cluster, &format!("{command} --no-task-ids --grep cause"))?, "shop_db.1@h3    | first cause")
+        })?;
+    }
+    swarm(cluster, "stack logs forum")?.fails_with("nothing found in stack: forum")?;
+    swarm(cluster, "service logs --all nope")?.fails_with("no node has kept a log: nope")
+}
+
 /// A running `service logs --follow` and the files that it writes to.
 struct LogFollower {
     child: Child,
@@ -314,6 +369,8 @@ const CHECKS: &[Check<Cluster>] = &[
     ("lines name their task and node", lines_name_their_task_and_node),
     ("one task is read alone", one_task_is_read_alone),
     ("unreadable logs report the reason", unreadable_logs_report_the_reason),
+    ("nodes search files and other drivers", nodes_search_files_and_other_drivers),
+    ("the first cause of a crash loop outlives its stack", the_first_cause_of_a_crash_loop_outlives_its_stack),
     ("followers see tasks that move", followers_see_tasks_that_move),
     ("followers see tasks that start together", followers_see_tasks_that_start_together),
     ("a killed manager breaks only its own streams", a_killed_manager_breaks_only_its_own_streams),

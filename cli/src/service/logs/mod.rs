@@ -1,4 +1,4 @@
-//! `service logs`: streams the logs of a service or a task.
+//! `service logs` and `stack logs`: stream the logs of a service, a task or a stack.
 
 mod prefix;
 pub(crate) mod stream;
@@ -12,16 +12,23 @@ use crate::times;
 use futures_util::StreamExt as _;
 use prefix::PrefixCache;
 use stream::{Frame, FrameDecoder, LogLine};
+use swarm_client::paths;
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
 pub(crate) struct LogsFlags {
+    /// Include the logs of removed tasks and services (default true for a stack)
+    #[arg(short = 'a', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
+    all: Option<bool>,
     /// Show extra details provided to logs
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     details: Option<bool>,
     /// Follow log output
     #[arg(short = 'f', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     follow: Option<bool>,
+    /// Show only the lines that match a regular expression
+    #[arg(long, value_name = "string")]
+    grep: Option<String>,
     /// Do not map IDs to Names in output
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     no_resolve: Option<bool>,
@@ -43,6 +50,9 @@ pub(crate) struct LogsFlags {
     /// Show timestamps
     #[arg(short = 't', long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = boolean)]
     timestamps: Option<bool>,
+    /// Show logs until timestamp (e.g. "2013-01-02T13:37:00Z") or relative (e.g. "42m" for 42 minutes)
+    #[arg(long, value_name = "string")]
+    until: Option<String>,
 }
 
 impl LogsFlags {
@@ -50,47 +60,94 @@ impl LogsFlags {
     pub(super) fn for_task(task: &Task) -> Self {
         Self { raw: Some(has_tty(&task.spec)), ..Self::default() }
     }
+
+    /// Returns the parameters that all endpoints share.
+    fn parameters(&self) -> [(&str, &str); 4] {
+        [
+            // The details identify the task that wrote each line.
+            ("details", flag_value(on(self.details) || !on(self.raw))),
+            ("follow", flag_value(on(self.follow))),
+            ("tail", self.tail.as_deref().unwrap_or("all")),
+            ("timestamps", flag_value(on(self.timestamps))),
+        ]
+    }
 }
 
-/// The service or task whose logs are printed.
+/// The service, task or stack whose logs are printed.
 struct LogTarget {
-    /// API path of the logs.
-    path: String,
+    kind: &'static str,
+    /// The name of a stack or of a removed service.
+    id: String,
     /// Maximum number of digits in a slot number.
     slot_width: usize,
     has_tty: bool,
 }
 
-pub(super) async fn logs(flags: &LogsFlags, target: &str, cli: &Cli) -> CliResult {
-    let on = |flag: Option<bool>| flag.unwrap_or_default();
-    let raw = on(flags.raw);
-    let target = find(target, cli).await?;
-    if target.has_tty && !raw {
+pub(super) async fn logs(flags: &LogsFlags, word: &str, cli: &Cli) -> CliResult {
+    let includes_kept = on(flags.all);
+    let target = match find(word, includes_kept, cli).await? {
+        Some(target) => target,
+        None if includes_kept => LogTarget { kind: "service", id: word.to_owned(), slot_width: 1, has_tty: false },
+        None => return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await))),
+    };
+    if includes_kept || flags.grep.is_some() || flags.until.is_some() {
+        return search(flags, &target, includes_kept, cli).await;
+    }
+    if target.has_tty && !on(flags.raw) {
         return Err(CliError::new("tty service logs only supported with --raw"));
     }
-    let since = match flags.since.as_deref().unwrap_or_default() {
-        "" => String::new(),
-        text => times::unix_seconds("since", text, Timestamp::from_system(std::time::SystemTime::now()))?,
-    };
-    let word = |on: bool| if on { "1" } else { "0" };
-    let parameters = [
-        // The details identify the task that wrote each line.
-        ("details", word(on(flags.details) || !raw)),
-        ("follow", word(on(flags.follow))),
-        ("since", &since),
-        ("stderr", "1"),
-        ("stdout", "1"),
-        ("tail", flags.tail.as_deref().unwrap_or("all")),
-        ("timestamps", word(on(flags.timestamps))),
-    ];
-    let mut chunks = cli.api.get_stream(&Filters::default().url(&target.path, &parameters)).await?;
-    if target.has_tty {
-        while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
-            write_bytes(false, &chunk?)?;
-        }
-        return Ok(());
+    let since = convert_time("since", flags.since.as_deref(), times::unix_seconds)?;
+    let parameters = [&flags.parameters()[..], &[("since", since.as_str()), ("stderr", "1"), ("stdout", "1")]].concat();
+    let url = Filters::default().url(&format!("/{}s/{}/logs", target.kind, escape(word)), &parameters);
+    if !target.has_tty {
+        return print_frames(flags, &url, target.slot_width, cli).await;
     }
-    let mut names = PrefixCache::new(cli, flags, target.slot_width);
+    let mut chunks = cli.api.get_stream(&url).await?;
+    while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
+        write_bytes(false, &chunk?)?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn stack_logs(flags: &LogsFlags, stack: &str, cli: &Cli) -> CliResult {
+    let target = LogTarget { kind: "stack", id: stack.to_owned(), slot_width: 1, has_tty: false };
+    search(flags, &target, flags.all.unwrap_or(true), cli).await
+}
+
+/// Uses our own endpoint, whose response always has frames.
+async fn search(flags: &LogsFlags, target: &LogTarget, includes_kept: bool, cli: &Cli) -> CliResult {
+    let since = convert_time("since", flags.since.as_deref(), times::rfc_3339)?;
+    let until = convert_time("until", flags.until.as_deref(), times::rfc_3339)?;
+    let filters = [
+        (target.kind, target.id.as_str()),
+        ("all", flag_value(includes_kept)),
+        ("grep", flags.grep.as_deref().unwrap_or_default()),
+        ("since", &since),
+        ("until", &until),
+    ];
+    let url = Filters::default().url(paths::STREAM_LOGS, &[&flags.parameters()[..], &filters].concat());
+    print_frames(flags, &url, target.slot_width, cli).await
+}
+
+fn convert_time(flag: &str, value: Option<&str>, convert: fn(&str, &str, Timestamp) -> CliResult<String>) -> CliResult<String> {
+    match value.unwrap_or_default() {
+        "" => Ok(String::new()),
+        text => convert(flag, text, Timestamp::from_system(std::time::SystemTime::now())),
+    }
+}
+
+fn on(flag: Option<bool>) -> bool {
+    flag.unwrap_or_default()
+}
+
+fn flag_value(is_on: bool) -> &'static str {
+    if is_on { "1" } else { "0" }
+}
+
+async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli) -> CliResult {
+    let raw = on(flags.raw);
+    let mut chunks = cli.api.get_stream(url).await?;
+    let mut names = PrefixCache::new(cli, flags, slot_width);
     let mut decoder = FrameDecoder::default();
     while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
         decoder.extend(&chunk?);
@@ -131,18 +188,27 @@ fn has_tty(template: &TaskSpec) -> bool {
     template.container_spec.as_ref().is_some_and(|container| container.tty)
 }
 
-async fn find(word: &str, cli: &Cli) -> CliResult<LogTarget> {
-    let path = format!("/services/{}", escape(word));
-    if let Some(service) = cli.api.find::<Service>(&path).await? {
+/// With `is_exact`, ignores an object whose id merely starts with a short word, which may be the name of a removed service.
+async fn find(word: &str, is_exact: bool, cli: &Cli) -> CliResult<Option<LogTarget>> {
+    let allows_prefix = !is_exact || word.len() >= prefix::SHORT_ID_LEN;
+    let service = cli.api.find::<Service>(&format!("/services/{}", escape(word))).await?;
+    if let Some(service) = service.filter(|service| allows_prefix || service.spec.name == word) {
         let replicas = service.spec.mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
         let slot_width = replicas.map_or(1, |replicas| replicas.to_string().len());
-        return Ok(LogTarget { path: format!("{path}/logs"), slot_width, has_tty: has_tty(&service.spec.task_template) });
+        return Ok(Some(LogTarget {
+            kind: "service",
+            id: service.id.to_string(),
+            slot_width,
+            has_tty: has_tty(&service.spec.task_template),
+        }));
     }
-    let path = format!("/tasks/{}", escape(word));
-    let Some(task) = cli.api.find::<Task>(&path).await? else {
-        return Err(CliError::new(format!("no such task or service: {word}{}", cli.api.suggest_name(&["/services"], word).await)));
-    };
-    Ok(LogTarget { path: format!("{path}/logs"), slot_width: task.slot.to_string().len(), has_tty: has_tty(&task.spec) })
+    let task = if allows_prefix { cli.api.find::<Task>(&format!("/tasks/{}", escape(word))).await? } else { None };
+    Ok(task.map(|task| LogTarget {
+        kind: "task",
+        id: task.id.to_string(),
+        slot_width: task.slot.to_string().len(),
+        has_tty: has_tty(&task.spec),
+    }))
 }
 
 /// Buffers lines for standard output and standard error, and preserves their order across both.

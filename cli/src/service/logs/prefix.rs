@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use swarm_types::{Node, Service, Task};
 
 /// Length of a truncated task id.
-const SHORT_ID_LEN: usize = 12;
+pub(super) const SHORT_ID_LEN: usize = 12;
 
 /// Caches names by id. The first line of each task triggers a lookup.
 pub(super) struct PrefixCache<'a> {
@@ -61,7 +61,14 @@ impl<'a> PrefixCache<'a> {
     /// prefix shows the id.
     async fn look_up(&mut self, source: &LogSource) {
         let api = &self.cli.api;
-        if !self.slots.contains_key(&source.task) {
+        if let Some((service, slot)) = &source.names {
+            self.slots.insert(source.task.clone(), *slot);
+            if !self.flags.no_resolve.unwrap_or_default() {
+                self.services.insert(source.service.clone(), service.clone());
+            }
+        }
+        // A warning about a node has neither a task nor a service.
+        if !self.slots.contains_key(&source.task) && !source.task.is_empty() {
             let mut filters = Filters::default();
             filters.add("service", &source.service);
             let tasks: Vec<Task> = api.get(&filters.url("/tasks", &[])).await.unwrap_or_default();
@@ -71,6 +78,7 @@ impl<'a> PrefixCache<'a> {
             return;
         }
         if !self.services.contains_key(&source.service)
+            && !source.service.is_empty()
             && let Ok(service) = api.get::<Service>(&format!("/services/{}", escape(&source.service))).await
         {
             self.services.insert(source.service.clone(), service.spec.name);

@@ -11,6 +11,8 @@ const HEADER_BYTES: usize = 8;
 const DAEMON_ERROR_STREAM: u8 = 3;
 /// The attributes that identify the source of a line.
 const SOURCE_ATTRIBUTES: [&str; 3] = ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
+/// Only our own endpoint sends it, as `SERVICE.SLOT`.
+const SLOT_ATTRIBUTE: &str = "com.docker.swarm.slot.name";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
@@ -76,6 +78,8 @@ pub(super) struct LogSource {
     pub(super) node: String,
     pub(super) service: String,
     pub(super) task: String,
+    /// The name of the service, and the slot.
+    pub(super) names: Option<(String, u64)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -103,9 +107,11 @@ impl LogSource {
         let pairs = String::from_utf8_lossy(attributes);
         let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (decode_query_component(name), decode_query_component(value)));
         let mut pairs: BTreeMap<String, String> = pairs.split(',').filter_map(pair).collect();
+        let split_slot = |text: String| text.rsplit_once('.').and_then(|(service, slot)| Some((service.to_owned(), slot.parse().ok()?)));
+        let names = pairs.remove(SLOT_ATTRIBUTE).and_then(split_slot);
         let mut part = |name: &str| pairs.remove(name).ok_or_else(|| invalid(attributes));
         let [node, service, task] = SOURCE_ATTRIBUTES;
-        let source = Self { node: part(node)?, service: part(service)?, task: part(task)? };
+        let source = Self { node: part(node)?, service: part(service)?, task: part(task)?, names };
         let others: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Ok((source, others.join(",")))
     }
@@ -157,8 +163,8 @@ mod tests {
         assert_eq!(line, LogLine { time: b"12:00 ", attributes: SOURCE.as_bytes(), text: b"a b\n" });
         let text = format!("{SOURCE} \n");
         assert_eq!(LogLine::parse(text.as_bytes(), false), Ok(LogLine { time: b"", attributes: SOURCE.as_bytes(), text: b"\n" }));
-        let source = LogSource { node: "n".into(), service: "s".into(), task: "t".into() };
-        let attributes = format!("a=1%2C2,{SOURCE},zone=x+y");
+        let source = LogSource { node: "n".into(), service: "s".into(), task: "t".into(), names: Some(("a.b".into(), 2)) };
+        let attributes = format!("a=1%2C2,{SOURCE},{SLOT_ATTRIBUTE}=a.b.2,zone=x+y");
         assert_eq!(LogSource::parse(attributes.as_bytes()), Ok((source, "a=1,2,zone=x y".into())));
         let invalid = |text| Err(CliError::new(format!("invalid context in log message: {text}")));
         assert_eq!((LogLine::parse(b"nothing", false).map(drop), LogSource::parse(b"a=b").map(drop)), (invalid("nothing"), invalid("a=b")));

@@ -6,16 +6,19 @@ use crate::{
         commit::require_cluster,
         request::ApiRequest,
         resolve,
-        status::{ApiResult, LogsError},
+        status::{ApiError, ApiResult, LogsError},
     },
-    logs::{LogQuery, LogSource},
+    logs::{KeptLogScope, LogQuery, LogSource},
 };
 use axum::body::Body;
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
 use std::{convert::Infallible, time::Duration};
 use swarm_access::{View, resolve::ResolveError};
+use swarm_protocol::logs::LogPattern;
 use swarm_types::{ContainerSpec, TaskSpec, Timestamp, access::Right};
+use tokio_stream::wrappers::ReceiverStream;
 
 /// Newer clients read the framing from the content type. Older ones check whether the service has a TTY.
 const RAW: &str = "application/vnd.docker.raw-stream";
@@ -40,32 +43,73 @@ pub(crate) fn task_logs(context: &Context, request: &ApiRequest, view: &View) ->
 
 /// Serves `GET /swarm/logs`.
 pub(crate) fn merged_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    Ok(respond(context.logs.read_lines(parse_search(request, view)?), "application/x-ndjson"))
+}
+
+/// Serves `GET /swarm/logs/stream`. The filters have a path of their own, because a manager of 0.1 would ignore them on Docker's paths.
+pub(crate) fn searched_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    let query = LogQuery {
+        timestamps: request.query.lenient_flag("timestamps"),
+        details: request.query.lenient_flag("details"),
+        hides_attributes: !view.principal.rights.has(Right::Env),
+        names_slots: true,
+        framed: true,
+        ..parse_search(request, view)?
+    };
+    Ok(respond(context.logs.read(query), FRAMED))
+}
+
+fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError> {
     require_cluster(&view.state)?;
-    let source = match ["stack", "service", "task"].map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty())) {
-        [Some(stack), None, None] => LogSource::Stack(resolve_stack(view, stack)?),
-        [None, Some(service), None] => LogSource::Service(resolve::service(view, service)?.id),
+    let includes_kept = request.query.lenient_flag("all");
+    let source = resolve_source(request, view, includes_kept)?;
+    let time = |name: &'static str| Timestamp::parse(request.query.get(name)).map_err(|_| LogsError::Time(name));
+    let query = LogQuery {
+        kept: KeptLogScope::new(&view.state, &source, &view.principal.rights).filter(|_| includes_kept),
+        follow: request.query.lenient_flag("follow"),
+        tail: parse_tail(request.query.get("tail"))?,
+        since: time("since")?,
+        until: time("until")?,
+        grep: request.query.get("grep").to_owned(),
+        ..LogQuery::new(source)
+    };
+    LogPattern::parse(&query.grep).map_err(LogsError::from)?;
+    if query.follow && !query.until.is_zero() {
+        return Err(LogsError::FollowUntil.into());
+    }
+    Ok(query)
+}
+
+fn resolve_source(request: &ApiRequest, view: &View, includes_removed: bool) -> Result<LogSource, ApiError> {
+    Ok(match ["stack", "service", "task"].map(|name| Some(request.query.get(name)).filter(|value| !value.is_empty())) {
+        [Some(stack), None, None] => LogSource::Stack(resolve_stack(view, stack, includes_removed)?),
+        [None, Some(name), None] => match resolve::service(view, name) {
+            // The name of a removed service, such as `db`, may also be the start of an id.
+            Ok(service) if !includes_removed || [service.id.as_str(), &service.current.spec.name].contains(&name) => {
+                LogSource::Service(service.id)
+            }
+            Err(error) if !includes_removed => return Err(error.into()),
+            _ => LogSource::RemovedService(name.to_owned()),
+        },
         [None, None, Some(task)] => {
             let task = resolve::task(view, task)?;
             container(&view.state.spec(task.spec).ok_or(LogsError::NoContainer)?.template)?;
             LogSource::Task(task.id)
         }
         _ => return Err(LogsError::Source.into()),
-    };
-    let query = LogQuery {
-        follow: request.query.lenient_flag("follow"),
-        tail: parse_tail(request.query.get("tail"))?,
-        since: Timestamp::parse(request.query.get("since")).map_err(|_| LogsError::SinceTime)?,
-        ..LogQuery::new(source)
-    };
-    let mut response = Response::new(Body::from_stream(context.logs.read_lines(query).map(Ok::<_, Infallible>)));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    Ok(response)
+    })
 }
 
-fn resolve_stack(View { state, principal }: &View, name: &str) -> Result<String, ResolveError> {
-    let exists = state.stack_objects(name).next().is_some() || state.access().policy(name).is_some();
+fn resolve_stack(View { state, principal }: &View, name: &str, includes_removed: bool) -> Result<String, ResolveError> {
+    let exists = includes_removed || state.stack_objects(name).next().is_some() || state.access().policy(name).is_some();
     let input = name.to_owned();
     if exists && principal.rights.covers(Some(name)) { Ok(input) } else { Err(ResolveError::NotFound { kind: "stack", input }) }
+}
+
+fn respond(chunks: ReceiverStream<Bytes>, content_type: &'static str) -> Response<Body> {
+    let mut response = Response::new(Body::from_stream(chunks.map(Ok::<_, Infallible>)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }
 
 fn container(template: &TaskSpec) -> Result<&ContainerSpec, LogsError> {
@@ -80,7 +124,6 @@ fn check_outputs(request: &ApiRequest) -> Result<(), LogsError> {
 
 fn stream(context: &Context, request: &ApiRequest, view: &View, source: LogSource, container: &ContainerSpec) -> ApiResult {
     let query = LogQuery {
-        source,
         follow: request.query.lenient_flag("follow"),
         stdout: request.query.lenient_flag("stdout"),
         stderr: request.query.lenient_flag("stderr"),
@@ -90,11 +133,10 @@ fn stream(context: &Context, request: &ApiRequest, view: &View, source: LogSourc
         framed: !container.tty,
         tail: parse_tail(request.query.get("tail"))?,
         since: parse_since(request.query.get("since"))?,
+        ..LogQuery::new(source)
     };
     let content = if query.framed && !request.version.is_before(FRAMED_SINCE) { FRAMED } else { RAW };
-    let mut response = Response::new(Body::from_stream(context.logs.read(query).map(Ok::<_, Infallible>)));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content));
-    Ok(response)
+    Ok(respond(context.logs.read(query), content))
 }
 
 /// Returns `None` for all lines.

@@ -81,6 +81,7 @@ const EXPECTATIONS: &str = "
     GET /tasks viewer 200 200
     GET /tasks/{id} viewer 200 404
     GET /swarm/logs operator 200 404
+    GET /swarm/logs/stream operator 200 404
     GET /tasks/{id}/logs operator 200 404
     GET /containers/json viewer 200 200
     GET /containers/{id}/json viewer 200 404
@@ -240,6 +241,7 @@ impl Shop {
         let (parent, operation) = path.rsplit_once('/').unwrap();
         let (parent, operation) = match parent.strip_prefix("/swarm") {
             Some(service) if operation == "plan" && kind_of(route) == "services" => (service, "update"),
+            Some("/logs") => ("/swarm", "logs"),
             _ => (parent, operation),
         };
         let (query, body) = match operation {
