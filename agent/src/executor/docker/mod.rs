@@ -10,6 +10,7 @@ mod client;
 mod container_state;
 mod create_body;
 mod describe;
+mod events;
 mod image;
 mod local_data;
 mod logs;
@@ -25,8 +26,8 @@ pub(crate) use image::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
 
 use super::{
-    Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer,
-    LocalData, LogChunks, TaskFile,
+    Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError, ExecutorFuture, ListedContainer, LocalData,
+    LogChunks, TaskFile,
     throttle::{LoadProbe, Throttle},
 };
 use crate::{
@@ -40,13 +41,14 @@ use crate::{
 use bollard::{
     Docker,
     errors::Error as BollardError,
-    models::{ContainerCreateBody, ContainerCreateResponse, ContainerSummary, EventMessage, Mount},
+    models::{ContainerCreateBody, ContainerCreateResponse, ContainerSummary, Mount},
     query_parameters::{
-        CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
-        RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
+        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
 use client::{Engine, EngineClient, status_of};
+use events::{container_event, events_options};
 use futures_util::{StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
 use mounts::socket_mounts::ApiSockets;
 use networks::driver_check::EngineDriver;
@@ -585,35 +587,6 @@ async fn until_removed(docker: &Docker, id: &ContainerId) {
     let options = WaitContainerOptionsBuilder::new().condition("removed").build();
     let mut ended = std::pin::pin!(docker.wait_container(id.as_str(), Some(options)));
     let _ = timeout(REMOVAL_WAIT_MAX, ended.next()).await;
-}
-
-/// Filters on the server. Otherwise every health check would produce two events.
-fn events_options(node: NodeId) -> bollard::query_parameters::EventsOptions {
-    let since =
-        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_secs().saturating_sub(EVENTS_OVERLAP_S));
-    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-    let filters: HashMap<String, Vec<String>> = HashMap::from([
-        ("type".to_owned(), words(&["container"])),
-        ("event".to_owned(), words(&["start", "die", "health_status", "destroy"])),
-        ("label".to_owned(), vec![format!("{LABEL_NODE_ID}={node}")]),
-    ]);
-    EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build()
-}
-
-fn container_event(message: &EventMessage) -> Option<ContainerEvent> {
-    let attributes = message.actor.as_ref()?.attributes.as_ref()?;
-    let task = TaskId::parse(attributes.get(LABEL_TASK_ID)?).ok()?;
-    let kind = match message.action.as_deref()? {
-        "start" => ContainerEventKind::Started,
-        "die" => {
-            let exit_code = attributes.get("exitCode").and_then(|code| code.parse().ok());
-            ContainerEventKind::Died { exit_code: exit_code? }
-        }
-        "destroy" => ContainerEventKind::Removed,
-        health if health.starts_with("health_status") => ContainerEventKind::Health,
-        _ => return None,
-    };
-    Some(ContainerEvent { task, kind })
 }
 
 #[cfg(test)]

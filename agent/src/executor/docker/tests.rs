@@ -1,4 +1,5 @@
 use super::*;
+use crate::executor::ContainerEventKind;
 use crate::executor::throttle::SLOW_AFTER;
 use serde_json::json;
 
