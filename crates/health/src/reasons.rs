@@ -65,7 +65,10 @@ impl Reason {
             }
             TaskError::NoNode(filter) => Self::new(format!("there is {text}"), placement_advice(filter)),
             TaskError::Command(cause) => Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND),
-            TaskError::Volume | TaskError::Network | TaskError::Unknown => Self::new(text, ""),
+            // The text has the advice.
+            TaskError::Volume => Self::new(text, ""),
+            TaskError::Network => Self::new(text, "Free an address or a port, or give the service another network."),
+            TaskError::Unknown => Self::new(text, "Remove this cause on the node, or correct the service."),
         }
     }
 
