@@ -29,7 +29,7 @@ add_field() {
 }
 
 patch_next_release() {
-	messages=crates/protocol/src/session.rs
+	messages=crates/protocol/src/session/mod.rs
 	minor=$(sed -n 's/^version = "[0-9]*\.\([0-9]*\)\..*/\1/p' Cargo.toml)
 	edit Cargo.toml '^\(version = "[0-9]*\)\..*' "\\1.$((minor + 1)).0\""
 	edit $messages '^pub const PROTOCOL_VERSION: u32 =' '& 1 +'
