@@ -16,9 +16,9 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use swarm_protocol::images::ImageName;
-use swarm_types::distribution::Distribution;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -52,7 +52,7 @@ impl Engine {
     }
 
     /// Uses the credentials in the headers of the client's request. Returns `None` after any failure.
-    pub(crate) async fn query_registry(&self, name: &ImageName, headers: &HeaderMap) -> Option<Distribution> {
+    pub(crate) async fn query_registry<T: DeserializeOwned>(&self, name: &ImageName, headers: &HeaderMap) -> Option<T> {
         let mut lookup = Request::get(format!("/distribution/{name}/json")).header(header::HOST, "docker");
         if let Some(auth) = headers.get(swarm_protocol::headers::REGISTRY_AUTH) {
             lookup = lookup.header(swarm_protocol::headers::REGISTRY_AUTH, auth);

@@ -154,7 +154,9 @@ impl ClusterSocket<'_> {
             Err(error) => matches!(error, ImageError::OnlyOnWorker { .. }),
         };
         // Another node must not decide what the name of a registry's image stands for.
-        if !is_foreign || !(name.has_registry() || self.engine.query_registry(&name, &HeaderMap::new()).await.is_some()) {
+        if !is_foreign
+            || !(name.has_registry() || self.engine.query_registry::<serde_json::Value>(&name, &HeaderMap::new()).await.is_some())
+        {
             return located.map_err(failure);
         }
         if images.locate_here(&name).await.map_err(failure)?.is_none() {

@@ -19,6 +19,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use swarm_engine_api::pinning::{DockerCli, IMAGE_POINTER, pin_image};
@@ -39,7 +40,7 @@ pub(crate) struct ImagePinning {
 impl ImagePinning {
     pub(crate) async fn distribution(
         &self,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         target: &Target,
         reference: &str,
         is_from_manager: bool,
@@ -47,7 +48,9 @@ impl ImagePinning {
         // A manager has already chosen the credentials by the rights of its client.
         if let Some(name) = ImageName::parse(reference).filter(|_| !is_from_manager) {
             let stack = query_pairs(&target.query).into_iter().find(|(key, _)| key == "stack").map(|(_, stack)| stack);
-            self.add_stored_login(request.headers_mut(), &name, stack).await;
+            if let Some(distribution) = self.query_with_stored_login::<Value>(&name, stack).await {
+                return Ok(reply::json(StatusCode::OK, &distribution));
+            }
         }
         let response = self.engine.unless_hanging(self.engine.forward(request, target)).await?;
         let may_pin = !response.status().is_success() && !query_pairs(&target.query).iter().any(|(key, _)| key == REGISTRY_ONLY_FLAG);
@@ -73,9 +76,9 @@ impl ImagePinning {
         let mut warning = None;
         let changed = self.changed_tag(&spec, target, caller).await;
         if let Some((name, stored)) = changed.filter(|(name, stored)| client.needs_lookup(&name.to_string(), stored)) {
-            let mut headers = head.headers.clone();
-            self.add_stored_login(&mut headers, &name, spec["Labels"][STACK_LABEL].as_str().map(str::to_owned)).await;
-            warning = pin_image(client, &mut spec, &name.to_string(), &stored, self.resolve_tag(&name, &headers).await);
+            let stack = spec["Labels"][STACK_LABEL].as_str().map(str::to_owned);
+            let distribution = self.resolve_tag(&name, stack, &head.headers).await;
+            warning = pin_image(client, &mut spec, &name.to_string(), &stored, distribution);
             bytes = spec.to_string().into();
         }
         head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
@@ -95,22 +98,28 @@ impl ImagePinning {
         (stored != image).then_some((name, stored))
     }
 
-    /// Replaces the credentials of the client, as a stored login does for a pull.
-    async fn add_stored_login(&self, headers: &mut HeaderMap, name: &ImageName, stack: Option<String>) {
-        let Some(images) = self.images.as_ref().filter(|_| self.membership.view().manager == ManagerView::Ready) else { return };
-        match images.request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack }).await {
-            Ok(auth) => {
-                if let Some(value) = auth.and_then(|auth| HeaderValue::from_str(auth.header()).ok()) {
-                    headers.insert(swarm_protocol::headers::REGISTRY_AUTH, value);
-                }
+    /// After a failure the caller must try the client's credentials. Without a `stack` the login may be that of any stack, whose
+    /// deployer could otherwise break the look-ups of all clients.
+    async fn query_with_stored_login<T: DeserializeOwned>(&self, name: &ImageName, stack: Option<String>) -> Option<T> {
+        let images = self.images.as_ref().filter(|_| self.membership.view().manager == ManagerView::Ready)?;
+        let auth = match images.request_credentials(&CredentialsRequest::Lookup { image: name.clone(), stack }).await {
+            Ok(auth) => auth?,
+            Err(error) => {
+                tracing::info!(image = %name, error = %chain(&error), "looking up an image without a stored login");
+                return None;
             }
-            Err(error) => tracing::info!(image = %name, error = %chain(&error), "looking up an image without a stored login"),
-        }
+        };
+        let mut headers = HeaderMap::new();
+        headers.insert(swarm_protocol::headers::REGISTRY_AUTH, HeaderValue::from_str(auth.header()).ok()?);
+        self.engine.query_registry(name, &headers).await
     }
 
     /// Returns what a client would get from `/distribution`.
-    async fn resolve_tag(&self, name: &ImageName, headers: &HeaderMap) -> Option<Distribution> {
-        match self.engine.query_registry(name, headers).await {
+    async fn resolve_tag(&self, name: &ImageName, stack: Option<String>, headers: &HeaderMap) -> Option<Distribution> {
+        if let Some(distribution) = self.query_with_stored_login::<Distribution>(name, stack).await {
+            return Some(distribution);
+        }
+        match self.engine.query_registry::<Distribution>(name, headers).await {
             None => serde_json::from_value(self.pin_to_cluster(name).await?).ok(),
             distribution => distribution,
         }

@@ -70,13 +70,32 @@ pub(in crate::api) fn check_registry(view: &View, address: &str) -> ApiResult<St
 async fn resolve_image(context: &Context, view: &View, image: &str, stack: Option<&str>, headers: &HeaderMap) -> ApiResult<Value> {
     let (name, reference) =
         ImageName::parse(image).zip(ImageReference::parse(image).ok()).ok_or_else(|| InvalidSpec::Image(image.to_owned()))?;
-    let query = if check_image(view, &name, &reference)? { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
-    let mut request = Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
+    let may_use_copy = check_image(view, &name, &reference)?;
+    // The client's own credentials follow, because without a `stack` the login may be that of any stack of the client.
     if let Some((login, access)) = login_for_lookup(view, stack, &reference).zip(context.node_access.as_ref()) {
-        let credentials = access.streams.helpers.credentials(login).await;
-        let credentials = credentials.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error))?;
-        request = request.header(headers::REGISTRY_AUTH, credentials.header());
-    } else if let Some(credentials) = headers.get(headers::REGISTRY_AUTH) {
+        let result = match access.streams.helpers.credentials(login).await {
+            Ok(auth) => query_own_node(context, view, &name, false, Some(auth.header())).await,
+            Err(error) => Err(ApiError::with_status(StatusCode::BAD_GATEWAY, error)),
+        };
+        match result {
+            Ok(distribution) => return Ok(distribution),
+            Err(error) => tracing::info!(image = %name, %error, "could not look up an image with a stored login"),
+        }
+    }
+    let credentials = headers.get(headers::REGISTRY_AUTH).and_then(|value| value.to_str().ok());
+    query_own_node(context, view, &name, may_use_copy, credentials).await
+}
+
+async fn query_own_node(
+    context: &Context,
+    view: &View,
+    name: &ImageName,
+    may_use_copy: bool,
+    credentials: Option<&str>,
+) -> ApiResult<Value> {
+    let query = if may_use_copy { String::new() } else { format!("?{REGISTRY_ONLY_FLAG}=1") };
+    let mut request = Request::get(format!("/distribution/{name}/json{query}")).header(header::HOST, "docker");
+    if let Some(credentials) = credentials {
         request = request.header(headers::REGISTRY_AUTH, credentials);
     }
     let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
