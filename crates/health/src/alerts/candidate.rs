@@ -25,7 +25,7 @@ pub(super) struct Candidate {
     /// The same for the severity `error`.
     pub(super) error_since: Option<Duration>,
     pub(super) is_silenced: bool,
-    stack: Option<String>,
+    pub(super) stack: Option<String>,
     object: Option<Reference>,
     grace: Duration,
     is_slow_start: bool,

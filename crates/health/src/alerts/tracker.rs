@@ -21,6 +21,8 @@ const LEADER_CHECKS: [&str; 3] = ["autoscale", "controller", "registry"];
 const REDISCOVERY_WAITS: u32 = 10;
 /// Bounds the size of the log. Further problems wait until an alert closes, errors first.
 const OPEN_MAX: usize = 2000;
+/// The problems of stacks leave the rest to the nodes and the cluster, so that no deployer can hide a dead host.
+const OPEN_FOR_STACKS_MAX: usize = 1500;
 const CLOSED_MAX: usize = 100;
 /// The first retry follows after half of the channel's wait, and at the latest after this time.
 const FIRST_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -242,10 +244,29 @@ impl AlertTracker {
 
 /// Returns `false` if the log is full.
 fn open_alert(log: &mut AlertLog, candidate: &Candidate) -> bool {
-    let has_room = log.open.len() < OPEN_MAX;
+    let has_room = log.open.len() < if candidate.stack.is_some() { OPEN_FOR_STACKS_MAX } else { OPEN_MAX };
     if has_room {
         let open = OpenAlert { api: candidate.alert.clone(), node: candidate.node, notices: BTreeMap::new() };
         log.open.insert(candidate.alert.key.clone(), open);
     }
     has_room
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Kind, Reference};
+
+    #[test]
+    fn the_problems_of_a_stack_leave_room_for_a_node() {
+        let state = State::default();
+        let checks = NodeChecks { has_results: true, pause: Duration::ZERO };
+        let mut log = AlertLog::default();
+        let mut open = |kind: Kind, number: usize| {
+            let problem = Problem { key: number.to_string(), object: Some(Reference::new(kind, "a", "a")), ..Problem::default() };
+            open_alert(&mut log, &Candidate::new(&state, problem, checks, Timestamp::default(), Duration::ZERO))
+        };
+        assert_eq!((0..OPEN_MAX).filter(|number| open(Kind::Stack, *number)).count(), OPEN_FOR_STACKS_MAX);
+        assert!(open(Kind::Node, OPEN_MAX));
+    }
 }
