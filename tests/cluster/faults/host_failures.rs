@@ -45,6 +45,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             CheckOrder::Sequence,
             full_disk::set_up,
             &[
+                ("disk pressure removes only fetched images", full_disk::pressure_removes_only_fetched_images),
                 ("a task that keeps writing is named and removed", full_disk::task_keeps_writing),
                 ("the daemons start without a free byte", full_disk::daemons_restart),
             ],

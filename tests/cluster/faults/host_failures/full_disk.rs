@@ -4,10 +4,11 @@ use std::fs::File;
 
 use anyhow::{Context, Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
-use swarm_tests::TIMEOUT;
 use swarm_tests::services::{create, expect_failure, swarm, swarm_stdout};
+use swarm_tests::{TIMEOUT, expect_stdout};
 
 use super::wait_for_cleanup;
+use crate::one_host::registry::{self, Registry};
 
 pub(crate) fn set_up() -> Result<Cluster> {
     let cluster = Cluster::up(1)?;
@@ -22,9 +23,42 @@ pub(crate) fn set_up() -> Result<Cluster> {
         cluster.agent(1).state_dir().display()
     );
     host.sh(&script)?.ok()?;
-    host.start_dockerd()?;
+    host.start_dockerd_with(&["--log-opt", "max-size=3m"])?;
     cluster.agent(1).start_again()?;
     cluster.form(1, 0)
+}
+
+pub(crate) fn pressure_removes_only_fetched_images(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(1);
+    let registry = Registry::start(cluster)?;
+    registry.push_images(cluster)?;
+    let [by_agent, by_operator] = ["agent", "operator"].map(|tag| registry::image(cluster, tag));
+    let login = format!("--config {}/login", host.dir().display());
+    let sh = |script: &str| host.sh(&format!("set -e; export DOCKER_HOST={}; {script}", host.docker_url()));
+    sh(&format!(
+        "for image in {by_agent} {by_operator}; do
+            docker create --name base {BUSYBOX} $image; docker commit base $image; docker rm base; docker {login} push $image; docker rmi $image
+        done; docker {login} pull {by_operator}"
+    ))?
+    .ok()?;
+    swarm_stdout(
+        cluster,
+        &format!("{login} service create -d --with-registry-auth --name pulled --stop-grace-period 0s {by_agent} sleep 999"),
+    )?;
+    cluster.wait_running("pulled", 1, TIMEOUT)?;
+    let log_options = "docker inspect --format '{{.HostConfig.LogConfig.Config}}' $(docker ps -q)";
+    expect_stdout(sh(log_options)?, "map[max-size:3m]")?;
+    swarm_stdout(cluster, "service rm pulled")?;
+    wait_for_cleanup(cluster, 1, &["pulled"])?;
+
+    let count_images = || sh("docker images -q --filter 'reference=*/private' | wc -l");
+    expect_stdout(count_images()?, "2")?;
+    let filler = host.docker_data().join("filler").display().to_string();
+    sh(&format!("fallocate -l $(($(df --output=avail -B1 {} | tail -1) - 42000000)) {filler}", host.docker_data().display()))?.ok()?;
+    // The agent looks at the disk when it starts, and then only twice a minute.
+    cluster.agent(1).restart()?;
+    cluster.until("one image less", TIMEOUT * 2, || expect_stdout(count_images()?, "1"))?;
+    sh(&format!("rm {filler}; docker rmi {by_operator}"))?.ok().map(drop)
 }
 
 pub(crate) fn task_keeps_writing(cluster: &Cluster) -> Result<()> {

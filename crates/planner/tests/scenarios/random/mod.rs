@@ -164,6 +164,7 @@ impl Chaos {
                 if let Some(name) = pick(&names, which) {
                     use swarm_types::Availability::{Active, Drain, Pause};
                     self.world.availability(&name, [Active, Active, Drain, Pause][usize::from(choice % 4)]);
+                    self.world.edit_node(&name, |node| node.api.description.engine.disk_full = choice % 8 == 1);
                 }
             }
             Event::Label(which, value) => {
@@ -269,6 +270,7 @@ impl Chaos {
                 node.api.status.state = swarm_types::NodeState::Ready;
                 node.api.spec.availability = swarm_types::Availability::Active;
                 node.api.description.resources.memory_bytes = 1000 * GIB;
+                node.api.description.engine.disk_full = false;
             });
         }
         for (index, name) in self.node_names().into_iter().enumerate() {

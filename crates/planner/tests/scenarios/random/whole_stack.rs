@@ -243,6 +243,7 @@ fn heal_stack(chaos: &mut Chaos) {
             node.api.status.state = NodeState::Ready;
             node.api.spec.availability = Availability::Active;
             node.api.description.resources.memory_bytes = 1000 * GIB;
+            node.api.description.engine.disk_full = false;
         });
     }
     wait_until_idle(chaos);
