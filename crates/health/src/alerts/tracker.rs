@@ -23,6 +23,8 @@ const REDISCOVERY_WAITS: u32 = 10;
 const OPEN_MAX: usize = 2000;
 /// The problems of stacks leave the rest to the nodes and the cluster, so that no deployer can hide a dead host.
 const OPEN_FOR_STACKS_MAX: usize = 1500;
+/// Further problems of a stack wait too, so that one stack cannot fill the log.
+const PER_STACK_MAX: usize = 100;
 const CLOSED_MAX: usize = 100;
 /// The first retry follows after half of the channel's wait, and at the latest after this time.
 const FIRST_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -145,12 +147,18 @@ impl AlertTracker {
         }
     }
 
-    fn observe(&mut self, state: &State, problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) {
+    fn observe(&mut self, state: &State, mut problems: Vec<Problem>, checks: NodeChecks, clock: ClockReading) {
         let earlier = std::mem::take(&mut self.candidates);
         let Some(wait) = state.alerts().shortest_wait() else { return };
+        problems.sort_by_key(|problem| !self.log.open.contains_key(&problem.key));
+        let mut counts = BTreeMap::<String, usize>::new();
         for problem in problems {
             let mut candidate = Candidate::new(state, problem, checks, clock.wall, clock.monotonic);
             let key = candidate.alert.key.clone();
+            let count = candidate.stack.clone().map_or(0, |stack| *counts.entry(stack).and_modify(|count| *count += 1).or_insert(1));
+            if count > PER_STACK_MAX && !self.log.open.contains_key(&key) {
+                continue;
+            }
             if let Some(earlier) = earlier.get(&key) {
                 candidate.listed_since = earlier.listed_since;
                 candidate.error_since = candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
