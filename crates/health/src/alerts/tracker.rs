@@ -161,6 +161,7 @@ impl AlertTracker {
             }
             if let Some(earlier) = earlier.get(&key) {
                 candidate.listed_since = earlier.listed_since;
+                candidate.alert.since = candidate.alert.since.min(earlier.alert.since);
                 candidate.error_since = candidate.error_since.map(|since| earlier.error_since.unwrap_or(since));
             }
             if let Some(open) = self.log.open.get_mut(&key) {

@@ -188,6 +188,15 @@ fn a_channel_gets_its_stacks_and_a_silence_delays_its_subject() {
 }
 
 #[test]
+fn one_stack_cannot_crowd_out_another() {
+    let mut leader = Leader::with_nodes(0);
+    for name in (0..105).map(|number| format!("flood_{number}")).chain(["shop_web".to_owned()]) {
+        leader.world.deploy(&name, "app", replicas(1));
+    }
+    assert_eq!(leader.run(70), ["ops < Error: flood_0 runs 0 of 1 task (and 100 more)"]);
+}
+
+#[test]
 fn a_failing_channel_is_a_problem_and_catches_up() {
     let mut leader = Leader::with_nodes(1);
     leader.add_channel("shop", ChannelKind::Webhook, &["shop"]);
