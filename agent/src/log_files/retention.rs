@@ -1,7 +1,7 @@
 //! Decides which kept logs a node removes. Does no I/O.
 //!
-//! The service that takes the most space gives up a log first, so a crash loop displaces no log of a quiet service. Within a service, the
-//! first task that has ended with an exit code outlasts those that repeat it.
+//! The largest service of the largest stack gives up a log first, so neither a crash loop nor the many services of one deployer displace
+//! the logs of others. Within a service, the first task that has ended with an exit code outlasts those that repeat it.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, time::Duration};
@@ -39,19 +39,31 @@ pub(super) fn plan_removal(kept: &[KeptLogHeader], now: Timestamp) -> Option<usi
     if let Some(expired) = kept.iter().position(|header| now.since(header.kept_at) > AGE_MAX) {
         return Some(expired);
     }
-    let counted_bytes = |header: &KeptLogHeader| header.file_bytes.max(COUNTED_BYTES_MIN);
     if kept.iter().map(counted_bytes).sum::<u64>() <= TOTAL_BYTES_MAX {
         return None;
     }
-    let mut services = BTreeMap::<&str, (u64, Vec<usize>)>::new();
-    for (index, header) in kept.iter().enumerate() {
-        let (bytes, indexes) = services.entry(&header.log.service_name).or_default();
-        *bytes += counted_bytes(header);
-        indexes.push(index);
-    }
-    // Among equal services, the one with the oldest log loses.
-    let (_, indexes) = services.into_values().max_by_key(|(bytes, indexes)| (*bytes, std::cmp::Reverse(indexes[0])))?;
+    let of_stack = largest_group(kept, 0..kept.len(), |log| log.stack.as_deref())?;
+    let indexes = largest_group(kept, of_stack, |log| Some(log.service_name.as_str()))?;
     // The newest log stays, so that the next one is known as a repetition.
     let (_, older) = indexes.split_last()?;
     older.iter().find(|index| kept[**index].is_repetition).or(indexes.first()).copied()
+}
+
+/// Returns the indexes of the group that takes the most space. Among equal groups it chooses the one with the oldest log.
+fn largest_group(
+    kept: &[KeptLogHeader],
+    indexes: impl IntoIterator<Item = usize>,
+    key: fn(&KeptLog) -> Option<&str>,
+) -> Option<Vec<usize>> {
+    let mut groups = BTreeMap::<_, (u64, Vec<usize>)>::new();
+    for index in indexes {
+        let (bytes, members) = groups.entry(key(&kept[index].log)).or_default();
+        *bytes += counted_bytes(&kept[index]);
+        members.push(index);
+    }
+    groups.into_values().max_by_key(|(bytes, members)| (*bytes, std::cmp::Reverse(members[0]))).map(|(_, members)| members)
+}
+
+fn counted_bytes(header: &KeptLogHeader) -> u64 {
+    header.file_bytes.max(COUNTED_BYTES_MIN)
 }

@@ -117,4 +117,9 @@ fn a_crash_loop_keeps_its_first_log_and_displaces_no_other_service() {
     assert_eq!(plan_removal(&small, at(0)), None);
     small.push(kept[4].clone());
     assert_eq!(plan_removal(&small, at(0)), Some(0));
+    // The first log is the largest service, but each of the others is one service of a larger stack.
+    small.iter_mut().enumerate().for_each(|(index, header)| header.log.service_name = index.to_string());
+    small.swap(0, KEPT_LOGS_MAX);
+    small[0].log.stack = None;
+    assert_eq!(plan_removal(&small, at(0)), Some(1));
 }
