@@ -7,7 +7,7 @@ use swarm_planner::{is_same_revision, is_same_spec, restored_versions, rotated_v
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
 use swarm_types::{
     canary::CanaryPolicy,
-    deploy::{ObjectChange, Outcome},
+    deploy::{ObjectChange, Outcome, PayloadVersions},
 };
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`.
@@ -47,11 +47,18 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     if is_rejected_canary(state, service, |other| is_same_revision(other, &stored)) {
         return Err(RevisionError::RejectedCanary { number, service: stored.spec.name.clone() });
     }
-    // A return to a revision that differs only in its versions is meant to undo a rotation.
-    if !is_same_spec(&stored.spec, &service.current.spec) {
-        stored.payload_versions = restored_versions(state, &stored.spec, &stored.payload_versions, |id, it| rotated_version(state, id, it));
-    }
+    stored.payload_versions = rollback_versions(state, service, &stored);
     Ok(stored)
+}
+
+/// Returns the versions of secrets and configs with which a service returns to `stored`. They keep the rotations, unless `stored` differs
+/// only in its versions: that rollback is meant to undo a rotation.
+#[must_use]
+pub fn rollback_versions(state: &State, service: &Service, stored: &StoredSpec) -> PayloadVersions {
+    if is_same_spec(&stored.spec, &service.current.spec) {
+        return stored.payload_versions.clone();
+    }
+    restored_versions(state, &stored.spec, &stored.payload_versions, |id, number| rotated_version(state, id, number))
 }
 
 /// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced. A rollback starts no canary, so it would

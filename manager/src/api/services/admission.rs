@@ -18,10 +18,10 @@ use crate::api::{
 };
 use std::sync::Arc;
 use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
-use swarm_deploy::repository_of;
+use swarm_deploy::{repository_of, rollback_versions};
 use swarm_planner::{
     CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with,
-    rollback_service, set_registry_auth, track_writers, update_service_with,
+    rollback_service, set_registry_auth, start_rollback, track_writers, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
@@ -220,14 +220,14 @@ impl StatefulSteps for UpdateService {
     fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
         let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
         let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
-        // A rollback whose spec has gained limits or constraints is stored as an update.
-        let mut changes = if self.spec.is_none() && service.previous.as_ref().is_some_and(|previous| *previous.spec == spec) {
+        let previous = service.previous.as_ref().filter(|_| self.spec.is_none());
+        let restored = previous.map(|previous| rollback_versions(state, &service, previous));
+        let keeps_rotation = previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
+        // A rollback whose spec has gained limits, constraints or a rotation is stored as an update.
+        let mut changes = if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
             rollback_service(&service, crate::now()).map_err(|_| ApiError::NoPreviousSpec(service.id))?
         } else {
-            let versions = match service.previous.as_ref().filter(|_| self.spec.is_none()) {
-                Some(previous) => previous.payload_versions.clone(),
-                None => choose_versions(state, Some(&service), &spec, self.step.as_ref()),
-            };
+            let versions = restored.unwrap_or_else(|| choose_versions(state, Some(&service), &spec, self.step.as_ref()));
             update_service_with(&service, spec, versions, crate::now(), &mut rand::random::<[u8; 16]>)
         };
         set_registry_auth(&mut changes, auth);
@@ -235,6 +235,9 @@ impl StatefulSteps for UpdateService {
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
                 finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
+                if keeps_rotation {
+                    start_rollback(Arc::make_mut(updated), "manually requested rollback", crate::now());
+                }
             }
         }
         track_writers(state, &mut changes, self.connection);

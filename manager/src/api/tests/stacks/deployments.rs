@@ -193,6 +193,17 @@ async fn a_rollback_returns_to_the_previous_deployment_and_keeps_a_rotation() {
 }
 
 #[tokio::test]
+async fn the_rollback_of_a_service_keeps_the_rotation_that_its_update_took_along() {
+    let (world, deployer) = shop().await;
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
+    let version = &allowed(world.get("/secrets/shop_key").await)["Version"]["Index"];
+    allowed(world.post(&format!("/secrets/shop_key/update?follow=true&version={version}"), &named("shop_key")).await);
+    allowed(deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await);
+    allowed(deployer.update("shop_web", "rollback=previous", |spec| spec).await);
+    assert_eq!((&*live(&world), stored(&world, "shop_web").is_rolled_back()), ("web:1/2 key/2", true));
+}
+
+#[tokio::test]
 async fn a_waiting_canary_keeps_a_rotation_from_no_other_service() {
     let (world, deployer) = shop().await;
     let with_canary = |image| {
