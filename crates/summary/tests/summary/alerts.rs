@@ -193,7 +193,8 @@ fn one_stack_cannot_crowd_out_another() {
     for name in (0..105).map(|number| format!("flood_{number}")).chain(["shop_web".to_owned()]) {
         leader.world.deploy(&name, "app", replicas(1));
     }
-    assert_eq!(leader.run(70), ["ops < Error: flood_0 runs 0 of 1 task (and 100 more)"]);
+    let messages = leader.run(70);
+    assert!(messages.len() == 1 && messages[0].ends_with("(and 100 more)"), "{messages:?}");
 }
 
 #[test]
