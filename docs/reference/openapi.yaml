@@ -39,6 +39,109 @@ paths:
       summary: Start an exec with a TTY on a WebSocket
       x-right: exec
       x-served-by: manager
+  /swarm/alert-silences:
+    post:
+      description: ''
+      operationId: silenceAlerts
+      parameters: []
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/SilenceRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Silence'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Start, replace or end the silence of a subject
+      x-right: cluster
+      x-served-by: manager
+  /swarm/alerts:
+    get:
+      description: Serves `swarm alert ls`. The response has no URLs.
+      operationId: listAlerts
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AlertStatus'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the channels of alerts, the silences and the last alerts
+      x-right: cluster
+      x-served-by: manager
+  /swarm/alerts/{id}:
+    delete:
+      description: ''
+      operationId: removeAlertChannel
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove a channel of alerts
+      x-right: cluster
+      x-served-by: manager
+    post:
+      description: ''
+      operationId: addAlertChannel
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/AlertChannelCreate'
+        required: true
+      responses:
+        '201':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AlertChannel'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Add a channel of alerts under this name
+      x-right: cluster
+      x-served-by: manager
+  /swarm/alerts/{id}/test:
+    post:
+      description: A failed delivery gets status 502.
+      operationId: testAlertChannel
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Send a test message from the leader to a channel
+      x-right: cluster
+      x-served-by: manager
   /swarm/audit:
     get:
       description: Serves `swarm audit`. An admin of named stacks gets only their records.
@@ -271,12 +374,30 @@ paths:
         required: false
         schema:
           type: string
-      - description: A time in RFC 3339.
+      - description: A time in RFC 3339. `until` excludes `follow`.
         in: query
         name: since
         required: false
         schema:
           type: string
+      - description: A time in RFC 3339. `until` excludes `follow`.
+        in: query
+        name: until
+        required: false
+        schema:
+          type: string
+      - description: A regular expression. The nodes send only the lines that match, and `tail` counts those.
+        in: query
+        name: grep
+        required: false
+        schema:
+          type: string
+      - description: Adds the logs that the nodes have kept of removed tasks. The stack or the service may be a removed one.
+        in: query
+        name: all
+        required: false
+        schema:
+          type: boolean
       - description: Keeps the response open for new lines, tasks and services.
         in: query
         name: follow
@@ -312,6 +433,89 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: Read the log of a stack, a service or a task
+      x-right: logs
+      x-served-by: manager
+  /swarm/logs/stream:
+    get:
+      description: Serves `swarm stack logs`, and `swarm service logs` with `--all`, `--grep` or `--until`. Needs exactly one of `stack`, `service` and `task`. The response has no limits and no order between tasks.
+      operationId: streamLogs
+      parameters:
+      - description: The number of existing lines of each task, or `all`. The default is `all`.
+        in: query
+        name: tail
+        required: false
+        schema:
+          type: string
+      - description: A time in RFC 3339. `until` excludes `follow`.
+        in: query
+        name: since
+        required: false
+        schema:
+          type: string
+      - description: A time in RFC 3339. `until` excludes `follow`.
+        in: query
+        name: until
+        required: false
+        schema:
+          type: string
+      - description: A regular expression. The nodes send only the lines that match, and `tail` counts those.
+        in: query
+        name: grep
+        required: false
+        schema:
+          type: string
+      - description: Adds the logs that the nodes have kept of removed tasks. The stack or the service may be a removed one.
+        in: query
+        name: all
+        required: false
+        schema:
+          type: boolean
+      - description: Keeps the response open for new lines, tasks and services.
+        in: query
+        name: follow
+        required: false
+        schema:
+          type: boolean
+      - description: Starts each line with its time.
+        in: query
+        name: timestamps
+        required: false
+        schema:
+          type: boolean
+      - description: Adds Docker's attributes to each line, and `com.docker.swarm.slot.name` with `SERVICE.SLOT`.
+        in: query
+        name: details
+        required: false
+        schema:
+          type: boolean
+      - description: ''
+        in: query
+        name: stack
+        required: false
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: service
+        required: false
+        schema:
+          type: string
+      - description: ''
+        in: query
+        name: task
+        required: false
+        schema:
+          type: string
+      responses:
+        '200':
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+          description: Docker's multiplexed stream, also for a task with a terminal.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Stream the log of a stack, a service or a task
       x-right: logs
       x-served-by: manager
   /swarm/networks/diagnose:
@@ -461,6 +665,83 @@ paths:
       summary: Change the addresses of this node, or the manager that it contacts
       x-right: cluster
       x-served-by: agent
+  /swarm/registries:
+    get:
+      description: Serves `swarm registry ls`. The response has no passwords.
+      operationId: listRegistryLogins
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/RegistryLoginStatus'
+                type: array
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: List the stored logins to registries
+      x-right: read
+      x-served-by: manager
+  /swarm/registries/{id}:
+    delete:
+      description: Serves `swarm registry logout`.
+      operationId: removeRegistryLogin
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the whole cluster.
+        in: query
+        name: stack
+        required: false
+        schema:
+          type: string
+      responses:
+        '204':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Remove the login to a registry
+      x-right: deploy
+      x-served-by: manager
+  /swarm/registries/{id}/login:
+    post:
+      description: Serves `swarm registry login`. It restarts no task. A login that the registry refuses is not stored. A helper, and a login without a stack, need the right `cluster`.
+      operationId: storeRegistryLogin
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The default is the whole cluster.
+        in: query
+        name: stack
+        required: false
+        schema:
+          type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RegistryLoginRequest'
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UpdateResponse'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Store or replace the login to a registry
+      x-right: deploy
+      x-served-by: manager
   /swarm/renew-expired:
     post:
       description: Serves `swarm ca --renew-expired`. The request needs no leader. A node gets a certificate only if the cluster still lists it with the key of the expired one. A restart of the manager ends the hour.
@@ -1886,6 +2167,131 @@ components:
             type: object
       description: The request has failed.
   schemas:
+    Alert:
+      description: A problem that has lasted.
+      properties:
+        Advice:
+          type: string
+        Cause:
+          type: string
+        Check:
+          type: string
+        EndedAt:
+          description: '`null` while the problem lasts.'
+          format: date-time
+          type:
+          - string
+          - 'null'
+        Key:
+          description: The key of the problem in the doctor, the web UI and the metrics.
+          type: string
+        Path:
+          description: The page of the object in the web UI, such as `/ui/services/shop_web`.
+          type: string
+        Severity:
+          enum:
+          - ok
+          - warning
+          - error
+          type: string
+        Since:
+          format: date-time
+          type: string
+        Title:
+          type: string
+      required:
+      - Key
+      - Check
+      - Severity
+      - Since
+      - EndedAt
+      - Title
+      - Cause
+      - Advice
+      - Path
+      type: object
+    AlertChannel:
+      description: A receiver of alerts.
+      properties:
+        After:
+          description: The nanoseconds that a problem or its end must last. For a heartbeat it is the period.
+          format: int64
+          type: integer
+        Host:
+          description: The only part of the URL that a response shows.
+          type: string
+        ID:
+          type: string
+        Kind:
+          enum:
+          - webhook
+          - slack
+          - discord
+          - telegram
+          - ntfy
+          - mail
+          - heartbeat
+          type: string
+        Name:
+          type: string
+        Stacks:
+          description: Empty for the whole cluster.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+      required:
+      - ID
+      - Name
+      - Kind
+      - Host
+      - Stacks
+      - After
+      type: object
+    AlertChannelCreate:
+      description: The body of `POST /swarm/alerts/{id}`.
+      properties:
+        After:
+          description: In nanoseconds, from one second to one hour. The default is one minute.
+          format: int64
+          type:
+          - integer
+          - 'null'
+        Heartbeat:
+          description: Whether the leader calls the URL regularly and sends it no alerts.
+          type: boolean
+        Stacks:
+          description: Empty for the whole cluster.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
+        URL:
+          description: '`docs/guides/alerts.md` lists the forms.'
+          type: string
+      type: object
+    AlertStatus:
+      description: The response of `GET /swarm/alerts`.
+      properties:
+        Alerts:
+          description: The last hundred. Those that last come first, and then the newest.
+          items:
+            $ref: '#/components/schemas/Alert'
+          type: array
+        Channels:
+          items:
+            $ref: '#/components/schemas/ChannelStatus'
+          type: array
+        Silences:
+          description: Omits those that have ended.
+          items:
+            $ref: '#/components/schemas/Silence'
+          type: array
+      required:
+      - Channels
+      - Silences
+      - Alerts
+      type: object
     AuditRecord:
       description: One write, exec, copy or login. It has no data of a secret or a config, and no value of an environment variable.
       properties:
@@ -2232,6 +2638,30 @@ components:
       - Source
       - Secret
       - ExpiresAt
+      type: object
+    ChannelFailure:
+      description: The deliveries to a channel have failed since its last success.
+      properties:
+        Error:
+          type: string
+        Since:
+          format: date-time
+          type: string
+      required:
+      - Since
+      - Error
+      type: object
+    ChannelStatus:
+      properties:
+        Channel:
+          $ref: '#/components/schemas/AlertChannel'
+        Failure:
+          anyOf:
+          - $ref: '#/components/schemas/ChannelFailure'
+          - type: 'null'
+      required:
+      - Channel
+      - Failure
       type: object
     ClusterMap:
       properties:
@@ -2820,6 +3250,7 @@ components:
       - volume
       - user
       - task
+      - alert
       type: string
     LineStream:
       oneOf:
@@ -2831,7 +3262,7 @@ components:
         description: A notice of the manager.
         type: string
     LogLine:
-      description: The names come from the state, so neither a container nor its node can write the line of another task. A notice has empty names.
+      description: The names come from the state, so neither a container nor its node can write the line of another task. Only a removed task has the name that its node has kept. A notice has empty names.
       properties:
         Node:
           type: string
@@ -3428,6 +3859,9 @@ components:
         Check:
           description: The name of the check in `swarm doctor`.
           type: string
+        HealthOutput:
+          description: What a failed health check printed. It is as private as a log, so it must not leave the cluster with the cause.
+          type: string
         Key:
           description: 'Stays the same while the texts and the severity change: the check, and the id of the object.'
           type: string
@@ -3443,7 +3877,7 @@ components:
           - error
           type: string
         Since:
-          description: The start, as far as the state records it. Otherwise the time at which this manager first listed the problem.
+          description: The start, as far as the state records it, which it does for every alert. Otherwise the time at which this manager first listed the problem.
           format: date-time
           type: string
         SuggestsRollback:
@@ -3464,6 +3898,7 @@ components:
       - Since
       - Title
       - Cause
+      - HealthOutput
       - Advice
       - Object
       - TaskID
@@ -3534,6 +3969,43 @@ components:
       - Kind
       - ID
       - Name
+      type: object
+    RegistryLoginRequest:
+      description: Has either a user with a password, or a helper.
+      properties:
+        Helper:
+          description: The managers run the program `docker-credential-HELPER`.
+          type: string
+        Password:
+          type: string
+        Username:
+          type: string
+      type: object
+    RegistryLoginStatus:
+      description: A stored login without its password.
+      properties:
+        Error:
+          description: The reason if the leader's last check has found that the login does not work.
+          type: string
+        Helper:
+          type: string
+        Registry:
+          type: string
+        Stack:
+          description: Empty for the whole cluster.
+          type: string
+        UpdatedAt:
+          format: date-time
+          type: string
+        Username:
+          type: string
+      required:
+      - Registry
+      - Stack
+      - Username
+      - Helper
+      - UpdatedAt
+      - Error
       type: object
     Revision:
       description: An entry in the history of a stack or a service.
@@ -4211,6 +4683,30 @@ components:
       required:
       - Key
       type: object
+    Silence:
+      description: Holds back the alerts of a subject.
+      properties:
+        Subject:
+          description: Empty for all problems.
+          type: string
+        Until:
+          format: date-time
+          type: string
+      required:
+      - Subject
+      - Until
+      type: object
+    SilenceRequest:
+      description: The body of `POST /swarm/alert-silences`.
+      properties:
+        Duration:
+          description: In nanoseconds, at most a year. Zero ends the silence.
+          format: int64
+          type: integer
+        Subject:
+          description: The name of a stack, a service or a node, or the check or the key of a recorded problem. Empty for all problems.
+          type: string
+      type: object
     SkippedService:
       properties:
         Reason:
@@ -4230,6 +4726,9 @@ components:
         HasContainer:
           description: Whether a container has run, so that a log may exist.
           type: boolean
+        HealthOutput:
+          description: What its failed health check printed. Empty without the right to read logs.
+          type: string
         History:
           description: The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this row.
           items:
@@ -4269,6 +4768,7 @@ components:
       - Image
       - Phase
       - Reason
+      - HealthOutput
       - Since
       - HasContainer
       - Usage
@@ -4707,6 +5207,9 @@ components:
     Summaries:
       description: Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the default. A filter takes a name or an id.
       properties:
+        alerts:
+          $ref: '#/components/schemas/AlertStatus'
+          description: The channels, the silences and the last alerts. Needs the right `cluster`.
         audit:
           description: 'Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`.'
           properties:
@@ -4941,6 +5444,7 @@ components:
       - volumes
       - usage
       - routes
+      - alerts
       - users
       - audit
       type: object
@@ -4969,6 +5473,9 @@ components:
         HasContainer:
           description: Whether a container has run, so that a log may exist.
           type: boolean
+        HealthOutput:
+          description: What its failed health check printed. Empty without the right to read logs.
+          type: string
         ID:
           type: string
         Image:
@@ -5003,6 +5510,7 @@ components:
       - Image
       - Phase
       - Reason
+      - HealthOutput
       - Since
       - HasContainer
       - Usage
@@ -5049,6 +5557,9 @@ components:
         HasContainer:
           description: Whether a container has run, so that a log may exist.
           type: boolean
+        HealthOutput:
+          description: What its failed health check printed. Empty without the right to read logs.
+          type: string
         ID:
           type: string
         Image:
@@ -5083,6 +5594,7 @@ components:
       - Image
       - Phase
       - Reason
+      - HealthOutput
       - Since
       - HasContainer
       - Usage

@@ -176,19 +176,15 @@ pub const RECORD_VOLUME_IMPORT: &str = "/swarm/volume-imports";
 pub fn remove_alert_channel(id: &str) -> String {
     format!("/swarm/alerts/{}", percent_encode(id))
 }
+/// `DELETE`: Remove the login to a registry.
+pub fn remove_registry_login(id: &str) -> String {
+    format!("/swarm/registries/{}", percent_encode(id))
+}
 /// `DELETE`: End all links and sessions of a user.
 pub const REMOVE_SESSIONS: &str = "/swarm/sessions";
 /// `POST`: Remove the objects and the history of a stack in one write.
 pub fn remove_stack(id: &str) -> String {
     format!("/swarm/stacks/{}/remove", percent_encode(id))
-}
-/// `DELETE`: Remove the login to a registry.
-pub fn remove_registry_login(id: &str) -> String {
-    format!("/swarm/registries/{}", percent_encode(id))
-}
-/// `POST`: Store or replace the login to a registry.
-pub fn store_registry_login(id: &str) -> String {
-    format!("/swarm/registries/{}/login", percent_encode(id))
 }
 /// `DELETE`: Remove a user.
 pub fn remove_user(id: &str) -> String {
@@ -233,6 +229,10 @@ pub fn start_run(id: &str) -> String {
 /// `GET`: Start an exec with a TTY on a WebSocket.
 pub fn start_terminal(id: &str) -> String {
     format!("/exec/{}/ws", percent_encode(id))
+}
+/// `POST`: Store or replace the login to a registry.
+pub fn store_registry_login(id: &str) -> String {
+    format!("/swarm/registries/{}/login", percent_encode(id))
 }
 /// `GET`: Stream the log of a stack, a service or a task.
 pub const STREAM_LOGS: &str = "/swarm/logs/stream";
