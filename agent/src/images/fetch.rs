@@ -62,6 +62,23 @@ impl Transfer {
 }
 
 impl Images {
+    /// Records the image that `reference` names after a pull or a load. If the engine had an image of that name before, the new one belongs
+    /// to the owner of the old one.
+    pub(crate) async fn record_fetch(&self, reference: &str, had_copy: bool) {
+        if let Err(error) = self.try_record_fetch(reference, had_copy).await {
+            tracing::warn!(image = reference, error = %chain(&error), "could not record a fetched image");
+        }
+    }
+
+    async fn try_record_fetch(&self, reference: &str, had_copy: bool) -> Result<(), ImageError> {
+        let Some(name) = ImageName::parse(reference) else { return Ok(()) };
+        if had_copy && !self.fetched.records().await.iter().any(|(_, known)| *known == name) {
+            return Ok(());
+        }
+        let Some(image) = self.engine.inspect(reference).await? else { return Ok(()) };
+        Ok(self.fetched.add((image.id, name)).await?)
+    }
+
     /// Puts the image into the engine, for [`Self::container_reference`]. Returns false if no node has it, or this node has to pull it. Dropping the
     /// future cancels the transfer, unless another caller waits for it.
     pub(crate) async fn ensure(&self, request: &FindImageRequest) -> Result<bool, ImageError> {

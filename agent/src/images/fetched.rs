@@ -2,8 +2,7 @@
 //!
 //! A lost record is harmless: its images count as the operator's, and stay.
 
-use super::{ImageError, Images, engine::EngineImage, spool::blocking};
-use crate::chain;
+use super::{engine::EngineImage, spool::blocking};
 use std::{collections::BTreeSet, fs, io, path::PathBuf};
 use swarm_files::{Durability, FileMode, replace_file};
 use swarm_protocol::images::ImageName;
@@ -49,31 +48,15 @@ impl FetchedImages {
         let path = self.path.clone();
         blocking(move || replace_file(&path, &content, FileMode::Umask, Durability::Unsynced)).await
     }
-}
 
-impl Images {
-    /// Records the image that `reference` names after a pull or a load. If the engine had an image of that name before, the new one belongs
-    /// to the owner of the old one.
-    pub(crate) async fn record_fetch(&self, reference: &str, had_copy: bool) {
-        if let Err(error) = self.try_record_fetch(reference, had_copy).await {
-            tracing::warn!(image = reference, error = %chain(&error), "could not record a fetched image");
-        }
-    }
-
-    async fn try_record_fetch(&self, reference: &str, had_copy: bool) -> Result<(), ImageError> {
-        let Some(name) = ImageName::parse(reference) else { return Ok(()) };
-        if had_copy && !self.fetched.records.lock().await.iter().any(|(_, known)| *known == name) {
-            return Ok(());
-        }
-        let Some(image) = self.engine.inspect(reference).await? else { return Ok(()) };
-        let record = (image.id, name);
+    pub(super) async fn add(&self, record: FetchRecord) -> io::Result<()> {
         let add = |records: &mut Vec<FetchRecord>| {
             if !records.contains(&record) {
                 records.push(record);
                 records.drain(..records.len().saturating_sub(RECORDS_MAX));
             }
         };
-        Ok(self.fetched.edit(add).await?)
+        self.edit(add).await
     }
 }
 

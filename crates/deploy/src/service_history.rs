@@ -1,14 +1,14 @@
 //! Compares the revisions of a service, and prepares the return to one.
 
-use crate::{diff::diff_services, history::RevisionError};
+use crate::{
+    diff::diff_services,
+    history::{RevisionError, is_rejected_canary},
+};
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_planner::{is_same_revision, is_same_spec, restored_versions, rotated_version, runs_on_update, service_revisions};
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
-use swarm_types::{
-    canary::CanaryPolicy,
-    deploy::{ObjectChange, Outcome, PayloadVersions},
-};
+use swarm_types::deploy::{ObjectChange, Outcome, PayloadVersions};
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`.
 pub fn diff_service_revisions(
@@ -59,17 +59,6 @@ pub fn rollback_versions(state: &State, service: &Service, stored: &StoredSpec) 
         return stored.payload_versions.clone();
     }
     restored_versions(state, &stored.spec, &stored.payload_versions, |id, number| rotated_version(state, id, number))
-}
-
-/// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced. A rollback starts no canary, so it would
-/// give that spec to all replicas.
-pub(crate) fn is_rejected_canary(state: &State, service: &Service, matches: impl Fn(&StoredSpec) -> bool) -> bool {
-    let is_rejected = |revision: &ServiceRevision| {
-        revision.api.number > 1 && revision.api.outcome != Outcome::Succeeded && CanaryPolicy::of(&revision.stored.spec).count > 0
-    };
-    let mut revisions = service_revisions(state, service);
-    revisions.retain(|revision| matches(&revision.stored));
-    !matches(service.stable().unwrap_or(&service.current)) && !revisions.is_empty() && revisions.iter().all(is_rejected)
 }
 
 fn find_revision<'a>(

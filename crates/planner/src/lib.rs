@@ -35,6 +35,7 @@ mod cron;
 mod payloads;
 mod rebalance;
 mod revisions;
+mod rotations;
 mod service_status;
 mod task_reports;
 mod volume_moves;
@@ -67,14 +68,14 @@ pub use cron::{
 pub use orchestrator::affinity::nodes_excluded_by_affinity;
 pub use orchestrator::replacement::settings::UpdateSettings;
 pub use payloads::{
-    PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data,
-    restored_versions, rotated_version, stage_payload,
+    PayloadPlan, choose_payload_versions, make_payload_current, plan_payloads, remove_payload_versions, replace_payload_data, stage_payload,
 };
 pub use plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Plan};
 pub use planner::Planner;
 pub use predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable, needs_ingress};
 pub use rebalance::{RebalancePlan, RebalanceRunning, cancel_rebalance, plan_rebalance, rebalance_status};
 pub use revisions::{canonical_spec, is_same_revision, is_same_spec, record_revision, service_revisions};
+pub use rotations::{restored_versions, rotated_version};
 pub use scheduler::drain_preview::{DrainOutcome, preview_drain};
 pub use scheduler::filters::runs_on;
 pub use scheduler::placement_preview::{PlacementForecast, preview_placement};

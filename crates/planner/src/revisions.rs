@@ -1,8 +1,8 @@
 //! Decides whether a change of a service is a revision, and how a revision ended.
 
 use crate::{
-    payloads::follow_rotations_again,
     predicates::{ended_by_itself, is_desired},
+    rotations::follow_rotations_again,
     service_status::{job_size, service_status},
     specs::{
         defaults::{insert_defaults, normalized},

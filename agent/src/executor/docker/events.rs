@@ -1,6 +1,5 @@
 //! Requests and converts the events of a node's containers.
 
-use super::EVENTS_OVERLAP_S;
 use crate::{
     executor::{ContainerEvent, ContainerEventKind},
     task_labels::{LABEL_NODE_ID, LABEL_TASK_ID},
@@ -8,6 +7,9 @@ use crate::{
 use bollard::{models::EventMessage, query_parameters::EventsOptionsBuilder};
 use std::collections::HashMap;
 use swarm_types::{NodeId, TaskId};
+
+/// A new event stream starts this far in the past, which covers the time to subscribe.
+pub(super) const EVENTS_OVERLAP_S: u64 = 2;
 
 /// Filters on the server. Otherwise every health check would produce two events.
 pub(super) fn events_options(node: NodeId) -> bollard::query_parameters::EventsOptions {

@@ -1,8 +1,8 @@
 //! Observes the engine's volumes and the host's bind sources.
 
 use super::{
-    EVENTS_OVERLAP_S,
     client::{EngineClient, status_of},
+    events::EVENTS_OVERLAP_S,
 };
 use crate::{
     blocking::run_blocking,

@@ -84,9 +84,6 @@ const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A log reader that lags further inspects its container instead.
 const NOTIFICATIONS_MAX: usize = 256;
 
-/// A new event stream starts this far in the past, which covers the time to subscribe.
-const EVENTS_OVERLAP_S: u64 = 2;
-
 pub struct DockerExecutor {
     client: EngineClient,
     local_data: local_data::EngineData,

@@ -12,7 +12,6 @@ mod takeover;
 mod verdict;
 mod waiting;
 
-pub(crate) use baseline::rollback_count;
 pub use observation::needs_retry;
 pub use progress::stack_deployment;
 pub use start::{DeploymentOptions, start_deployment};

@@ -1,13 +1,12 @@
 //! Accepts a deployment: records its revision, and replaces the deployment that runs.
 
 use super::{
-    baseline::{baseline_of, former_count},
     jobs::cancel_jobs,
     observation::Observation,
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
 };
-use crate::history::{History, current_payload_versions, stack_services, without_canaries};
+use crate::history::{History, baseline_of, current_payload_versions, former_count, stack_services, without_canaries};
 use std::sync::Arc;
 use swarm_state::{Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State};
 use swarm_types::{

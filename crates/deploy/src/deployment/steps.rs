@@ -2,7 +2,7 @@
 
 use super::{
     LeaderTime,
-    baseline::{baseline_of, find_other_author, staged_revision_index},
+    baseline::{find_other_author, staged_revision_index},
     jobs::describe_awaited_run,
     judgement::{Judge, stop_job_retries},
     observation::Observation,
@@ -10,7 +10,7 @@ use super::{
     verdict::{end_deployment, fail_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
-use crate::history::{count_of, is_deployed, revision_of, rotate_service, with_count};
+use crate::history::{baseline_of, count_of, is_deployed, revision_of, rotate_service, with_count};
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment, State, Table, Task};
 use swarm_types::{

@@ -1,13 +1,13 @@
 //! Ends a deployment, or turns it into the rollback of its stack.
 
 use super::{
-    baseline::{baseline_of, find_other_author},
+    baseline::find_other_author,
     jobs::cancel_jobs,
     start::new_step,
     takeover::takes_over,
     waiting::{has_begun, has_failed},
 };
-use crate::history::{revision_of, stack_services};
+use crate::history::{baseline_of, revision_of, stack_services};
 use std::time::Duration;
 use swarm_state::{Change, Stack, State};
 use swarm_types::{

@@ -1,11 +1,14 @@
 //! Keeps the revisions of a stack. A revision holds all its services, also those that the deployed file lacks and does not prune.
 
 mod contents;
+mod counts;
 mod queries;
 mod recording;
 
 pub use contents::{capture_revision, is_deployed};
 pub(crate) use contents::{count_of, current_payload_versions, rotate_service, with_count, without_canaries};
+pub(crate) use counts::{baseline_of, former_count};
+pub(crate) use queries::is_rejected_canary;
 pub use queries::{RevisionError, diff_payloads, diff_revisions, plan_rollback, repository_of, stack_history, stack_source};
 pub(crate) use recording::History;
 

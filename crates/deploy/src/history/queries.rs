@@ -6,13 +6,16 @@ use super::{
         capture_service, changed_payloads, changed_services, count_of, current_payload_versions, is_same_revision, is_same_service,
         with_count, with_rotations,
     },
+    counts::rollback_count,
     revision_of, stack_services, visible_stack,
 };
-use crate::{deployment::rollback_count, diff_services, order::is_job, service_history::is_rejected_canary};
+use crate::{diff_services, order::is_job};
 use swarm_access::View;
-use swarm_state::{RevisionEntry, RevisionService, Stack, StackRevision, State};
+use swarm_planner::service_revisions;
+use swarm_state::{RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State, StoredSpec};
 use swarm_types::{
     PayloadId, ServiceSpec,
+    canary::CanaryPolicy,
     deploy::{FieldChange, ObjectAction, ObjectChange, ObjectKind, Outcome, Revision, StackSource},
     validate::ImageReference,
 };
@@ -161,4 +164,15 @@ fn find_entry(stack: &Stack, number: u64) -> Result<&RevisionEntry, RevisionErro
         .iter()
         .find(|entry| entry.api.number == number)
         .ok_or_else(|| RevisionError::Unknown { stack: stack.name.clone(), number })
+}
+
+/// Whether the matching spec has only run as a canary that waits, was rolled back or was replaced. A rollback starts no canary, so it would
+/// give that spec to all replicas.
+pub(crate) fn is_rejected_canary(state: &State, service: &Service, matches: impl Fn(&StoredSpec) -> bool) -> bool {
+    let is_rejected = |revision: &ServiceRevision| {
+        revision.api.number > 1 && revision.api.outcome != Outcome::Succeeded && CanaryPolicy::of(&revision.stored.spec).count > 0
+    };
+    let mut revisions = service_revisions(state, service);
+    revisions.retain(|revision| matches(&revision.stored));
+    !matches(service.stable().unwrap_or(&service.current)) && !revisions.is_empty() && revisions.iter().all(is_rejected)
 }

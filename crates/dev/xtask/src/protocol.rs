@@ -10,6 +10,7 @@ const FOREIGN_PHRASES: &[&str] = &[
     "API version",               // dockerd
     "container name",            // dockerd
     "No such image",             // dockerd
+    "does not support reading",  // dockerd
     "Error unpacking",           // dockerd
     "No such file or directory", // nft
     "credentials not found",     // credential helpers
@@ -34,6 +35,7 @@ const ENGINE_API_PATHS: &[(&str, &str)] = &[
     ("agent/src/executor/docker/logs.rs", "/logs?"),
     ("agent/src/gateway/routes.rs", "/session/**"),
     ("agent/src/images/build/session.rs", "/session"),
+    ("manager/src/api/tests/port/route_table.rs", "/logs"),
 ];
 
 pub(crate) fn check(files: &[RustFile]) -> Vec<String> {

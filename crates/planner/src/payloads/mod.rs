@@ -8,11 +8,8 @@
 
 mod choice;
 mod following;
-mod rotation;
 mod versions;
 
 pub use choice::choose_payload_versions;
 pub use following::{PayloadPlan, plan_payloads};
-pub(crate) use rotation::follow_rotations_again;
-pub use rotation::{restored_versions, rotated_version};
 pub use versions::{make_payload_current, remove_payload_versions, replace_payload_data, stage_payload};

@@ -1,14 +1,15 @@
 //! Handles the endpoints for the stored logins to registries. No response has a password.
 
 mod engine;
+mod grants;
 
 pub(crate) use engine::{LoginVerdict, check_login, is_insecure_registry};
+pub(super) use grants::{check_image, check_registry};
 
 use crate::{
     api::{
         ApiError, Context,
         commit::{WritePlan, commit, linearizable_state, require_cluster},
-        port::containers::check_registry,
         request::ApiRequest,
         resolve::ResolveError,
         status::{ApiResult, empty, json},

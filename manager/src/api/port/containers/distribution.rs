@@ -4,6 +4,7 @@ use super::node_request::{connect_own_node, read_json, send};
 use crate::api::{
     ApiError, Context,
     port::request::PortRequest,
+    registries::{check_image, check_registry},
     request::read_in_time,
     resolve,
     serve::current_state,
@@ -13,15 +14,15 @@ use axum::{body::Body, response::Response};
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use swarm_access::{Denial, Principal, View, login_for_lookup, missing_registry_grant};
+use swarm_access::{Principal, View, login_for_lookup};
 use swarm_engine_api::{
     Query, decode,
     pinning::{DockerCli, IMAGE_POINTER, pin_image},
 };
-use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG, restriction::may_use_image_copy};
+use swarm_protocol::{Subject, headers, images::ImageName, node_stream::REGISTRY_ONLY_FLAG};
 use swarm_types::{
     STACK_LABEL,
-    access::{GrantKind, Grants, Right},
+    access::Right,
     validate::{ImageReference, InvalidSpec},
 };
 
@@ -50,21 +51,6 @@ pub(in crate::api::port) async fn login(mut call: PortRequest) -> ApiResult {
     let request = request.body(json!(login).to_string().into()).map_err(ApiError::NodeRequest)?;
     let response = send(connect_own_node(&call.context, &call.view).await?, request).await?;
     json(StatusCode::OK, &read_json::<Value>(response).await?)
-}
-
-/// Returns the host of the address, if a stack of the client may use a repository there.
-pub(in crate::api) fn check_registry(view: &View, address: &str) -> ApiResult<String> {
-    let host = address.split_once("://").map_or(address, |(_, rest)| rest).split('/').next().unwrap_or_default();
-    let policies = view.state.access().policies().filter(|policy| view.principal.rights.covers(Some(&policy.name)));
-    let mut granted = policies.flat_map(|policy| policy.grants.values(GrantKind::Registry).chain(policy.grants.values(GrantKind::Image)));
-    let image = format!("{host}/any/any");
-    // A word without a dot or a port would parse as a repository of the default registry, which needs no grant.
-    let parsed = ImageName::parse(&image).zip(ImageReference::parse(&image).ok()).filter(|(_, reference)| reference.path == "any/any");
-    let (name, reference) = parsed.ok_or_else(|| Denial("the address of a registry needs a host name with a dot or a port".to_owned()))?;
-    if !granted.any(|prefix| prefix.split('/').next() == Some(host)) {
-        check_image(view, &name, &reference)?;
-    }
-    Ok(host.to_owned())
 }
 
 async fn resolve_image(context: &Context, view: &View, image: &str, stack: Option<&str>, headers: &HeaderMap) -> ApiResult<Value> {
@@ -100,26 +86,6 @@ async fn query_own_node(
     }
     let request = request.body(Body::empty()).map_err(ApiError::NodeRequest)?;
     read_json(send(connect_own_node(context, view).await?, request).await?).await
-}
-
-/// Checks that a stack of the client may name the registry. Returns whether one may also use the copy of a node.
-fn check_image(view: &View, name: &ImageName, reference: &ImageReference) -> Result<bool, Denial> {
-    let View { state, principal } = view;
-    if principal.is_cluster_admin() {
-        return Ok(true);
-    }
-    let no_grants = Grants::default();
-    let policies = state.access().policies().filter(|policy| principal.rights.covers(Some(&policy.name)));
-    let mut stacks: Vec<_> = policies.map(|policy| (policy.name.as_str(), &policy.grants)).collect();
-    stacks.extend(principal.rights.stacks.iter().map(|stack| (stack.as_str(), &no_grants)));
-    if let Some(grant) = missing_registry_grant(&no_grants, reference)
-        && stacks.iter().all(|(_, grants)| missing_registry_grant(grants, reference).is_some())
-    {
-        let command = Grants([grant].into()).command(principal.rights.stacks.first().map_or("STACK", String::as_str));
-        return Err(Denial(format!("{principal} may not use the registry {}; an admin grants it with `{command}`", reference.domain)));
-    }
-    // A deployer of the whole cluster may create the stack that owns the repository.
-    Ok(principal.rights.cluster || stacks.iter().any(|(stack, grants)| may_use_image_copy(stack, grants, name)))
 }
 
 /// Pins the changed image in a service update, for the clients that omit it. Returns a warning for [`add_warning`].

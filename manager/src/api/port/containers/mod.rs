@@ -18,5 +18,4 @@ mod exec_id;
 mod node_request;
 mod task_container;
 
-pub(in crate::api) use distribution::check_registry;
 pub(in crate::api) use node_request::{NodeAccess, read_json, send};

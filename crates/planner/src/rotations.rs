@@ -1,16 +1,17 @@
 //! Keeps a rollback from bringing back a secret that `secret update` has revoked.
 
-use super::versions::current_version;
 use std::collections::BTreeMap;
-use swarm_state::{Service, State};
+use swarm_state::{Service, State, VersionContent};
 use swarm_types::{PIN_LABEL, PayloadId, ServiceSpec, deploy::PayloadVersions};
 
 /// Returns the version that takes the place of `number`, if a rotation has revoked that one.
 #[must_use]
 pub fn rotated_version(state: &State, id: PayloadId, number: u64) -> Option<u64> {
-    let (current, details) = current_version(state, id);
-    let rotated = details.last_rotation;
-    (number < rotated).then(|| if state.payload_data(id, rotated).is_some() { rotated } else { current })
+    let rotated = state.versions_of_payload(id).find_map(|stored| match stored.content {
+        VersionContent::Current(details) => Some(details.last_rotation),
+        VersionContent::Stored(_) => None,
+    })?;
+    (number < rotated).then(|| if state.payload_data(id, rotated).is_some() { rotated } else { state.current_payload_version(id) })
 }
 
 /// Returns the versions with which `spec` is restored. `replace` returns the successor of each `recorded` version that must not return.
