@@ -85,7 +85,8 @@ export async function changeImage(row: ServiceRow): Promise<Action> {
       command: command("service update --image", image, row.Name),
       async apply() {
         const { pin, warnings } = await resolveImage(image, service.Spec.Labels?.[STACK_LABEL]);
-        if ([image, `${image}:latest`].includes(from) && warnings.length) throw new Error(`The digest of ${image} is unknown, so the service keeps its build.`);
+        if ([image, `${image}:latest`].includes(from) && warnings.length)
+          throw new Error(`The digest of ${image} is unknown, so the service keeps its build.`);
         return { Warnings: warnings.concat((await updateSpec("service", service, pin))?.Warnings ?? []) };
       },
     }),

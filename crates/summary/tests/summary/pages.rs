@@ -101,7 +101,10 @@ fn a_drain_does_what_its_preview_says() {
     world.run(15);
     assert_eq!(columns(&world.get(tasks::slots, "service=db&sort=state&limit=1"), "Name"), columns(&preview, "Task")[..1]);
     let problems = world.problem_text("");
-    assert!(problems.starts_with(&format!("db runs 3 of 4 tasks | There is {}.", columns(&preview, "Detail")[0])), "{problems}");
+    assert!(
+        problems.starts_with(&format!("db runs 3 of 4 tasks | There is {}: the best node lacks", columns(&preview, "Detail")[0])),
+        "{problems}"
+    );
     assert_eq!(problems.matches("The data of db was left behind").count(), 2);
 }
 
