@@ -20,8 +20,11 @@ const REASON: &str = "no space left on the disk of the manager's state directory
 fn fill(disk: &Path, left: u64) -> PathBuf {
     let path = disk.join("filler");
     let mut file = File::options().create(true).append(true).open(&path).unwrap();
-    let chunk = vec![7; 1 << 20];
-    while file.write_all(&chunk).and_then(|()| file.sync_all()).is_ok() {}
+    for chunk in [vec![7; 1 << 20], vec![7; 4096]] {
+        // The blocks of a removed file become free only when the journal is committed.
+        File::open(disk).and_then(|directory| directory.sync_all()).unwrap();
+        while file.write_all(&chunk).and_then(|()| file.sync_all()).is_ok() {}
+    }
     let bytes = file.metadata().unwrap().len();
     file.set_len(bytes.saturating_sub(left)).unwrap();
     file.sync_all().unwrap();
