@@ -295,7 +295,9 @@ proptest! {
         let objects = state.secrets().count() + state.configs().count() + state.nodes().count() + state.services().count() + state.tasks().count() + state.specs().count() + state.networks().count();
         let objects = objects + state.certificates().count() + state.payload_versions().count() + state.access().policies().count();
         let objects = objects + state.stacks().iter().count() + state.stacks().revisions().count();
-let objects = objects + state.volumes().iter().len() + state.volumes().moves().count();
+        let objects = objects + [Key::AlertSettings, Key::AlertLog].into_iter().filter_map(|key| state.get(key)).count();
+        let objects = objects + state.access().registry_logins().count();
+        let objects = objects + state.volumes().iter().len() + state.volumes().moves().count();
         prop_assert_eq!(objects + usize::from(state.cluster().is_some()), watched.len());
     }
 
