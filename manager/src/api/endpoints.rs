@@ -535,7 +535,8 @@ mod tests {
     #[test]
     fn only_reads_without_reachability_are_local() {
         for endpoint @ Endpoint { method, path, handler, .. } in ENDPOINTS {
-            let changes_no_state = endpoint.is_preview || ["/swarm/backup", "/swarm/renew-expired"].contains(path);
+            let changes_no_state =
+                endpoint.is_preview || ["/swarm/alerts/{id}/test", "/swarm/backup", "/swarm/renew-expired"].contains(path);
             assert_eq!(matches!(handler, Write(_)), *method != "GET" && !changes_no_state, "{method} {path}");
             assert_eq!(
                 matches!(handler, LeaderRead(_)),
