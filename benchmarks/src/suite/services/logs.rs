@@ -3,7 +3,7 @@
 //! Each swarm is read with its own client, and ours with the docker client too. Both use the same engines and logs of equal length.
 //! The last line compares two ways to find one line in our swarm.
 
-use crate::benchmark::{Benchmark, Options, seconds};
+use crate::benchmark::{Benchmark, Options, median, seconds};
 use crate::{docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -23,6 +23,7 @@ const TASKS_QUICK: usize = 20;
 const LINES: usize = 10_000;
 /// Only the last line of the task in slot 1 has it.
 const NEEDLE: &str = "last line of slot 1;";
+const SEARCH_ROUNDS: usize = 3;
 const SEARCH_RATIO_MAX: f64 = 0.1;
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// A client that takes longer is killed and yields no figure.
@@ -74,8 +75,13 @@ fn compare_searches(url: &str) -> Result<Measurement> {
         ensure!(output.status.success() && found.lines().count() == 1, "{arguments}: {}, {found}", output.status);
         Ok(took)
     };
-    let piped = time(&format!("bench | grep '{NEEDLE}'"))?;
-    let on_nodes = time(&format!("--grep '{NEEDLE}' bench"))?;
+    let mut piped = Vec::new();
+    let mut on_nodes = Vec::new();
+    for _ in 0..SEARCH_ROUNDS {
+        piped.push(time(&format!("bench | grep '{NEEDLE}'"))?);
+        on_nodes.push(time(&format!("--grep '{NEEDLE}' bench"))?);
+    }
+    let [piped, on_nodes] = [piped, on_nodes].map(|times| median(&times));
     let ratio = on_nodes.as_secs_f64() / piped.as_secs_f64();
     Ok(Measurement {
         label: format!("one line with `--grep`; a pipe to `grep` takes {}", seconds(piped)),
