@@ -122,9 +122,11 @@
       </label>
     {/each}
     <small class="grow nowrap">{search && count(matching.filter((line) => line.TaskID).length, "matching line")}</small>
-    {#if kind !== "task" && !isRemoved}<Toggle param="all" label="Removed tasks" />{/if}
-    <button class="button" aria-pressed={!frozen} onclick={toggleFollow}>Follow</button>
-    <button class="button" disabled={isDownloading} onclick={save}>Download</button>
+    <div class="row wrap">
+      {#if kind !== "task" && !isRemoved}<Toggle param="all" label="Removed tasks" />{/if}
+      <button class="button" aria-pressed={!frozen} onclick={toggleFollow}>Follow</button>
+      <button class="button" disabled={isDownloading} onclick={save}>Download</button>
+    </div>
   </header>
   <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
   <div class="log" role="log" aria-live="off" aria-label="Log of {name}" tabindex="0" bind:this={viewport} onscroll={pauseOnScroll}>
