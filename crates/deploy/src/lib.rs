@@ -24,4 +24,4 @@ pub use history::{
 };
 pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
-pub use service_history::{diff_service_revisions, restored_spec, rollback_versions};
+pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};

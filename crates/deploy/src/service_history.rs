@@ -6,9 +6,9 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_access::View;
-use swarm_planner::{is_same_revision, is_same_spec, restored_versions, rotated_version, runs_on_update, service_revisions};
+use swarm_planner::{differs_only_in_rotations, has_just_rotated, is_same_revision, rollback_versions, runs_on_update, service_revisions};
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
-use swarm_types::deploy::{ObjectChange, Outcome, PayloadVersions};
+use swarm_types::deploy::{ObjectChange, Outcome};
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`.
 pub fn diff_service_revisions(
@@ -32,8 +32,11 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
         return Err(RevisionError::Job(service.current.spec.name.clone()));
     }
     let revisions = service_revisions(state, service);
-    let is_default =
-        |other: &ServiceRevision| other.api.outcome == Outcome::Succeeded && !is_same_revision(&other.stored, &service.current);
+    let is_settled = service.canary.is_none() && !service.is_paused();
+    let is_default = |ServiceRevision { api, stored, .. }: &ServiceRevision| {
+        let undoes_rotation = is_settled && differs_only_in_rotations(state, service, &stored.spec, &stored.payload_versions);
+        api.outcome == Outcome::Succeeded && !is_same_revision(stored, &service.current) && !undoes_rotation
+    };
     let revision = find_revision(service, &revisions, number, is_default)?;
     let number = revision.api.number;
     let mut stored = with_current_count(service, revision);
@@ -47,18 +50,38 @@ pub fn restored_spec(state: &State, service: &Service, number: Option<u64>) -> R
     if is_rejected_canary(state, service, |other| is_same_revision(other, &stored)) {
         return Err(RevisionError::RejectedCanary { number, service: stored.spec.name.clone() });
     }
-    stored.payload_versions = rollback_versions(state, service, &stored);
+    stored.payload_versions = rollback_versions(state, service, &stored.spec, &stored.payload_versions);
     Ok(stored)
 }
 
-/// Returns the versions of secrets and configs with which a service returns to `stored`. They keep the rotations, unless `stored` differs
-/// only in its versions: that rollback is meant to undo a rotation.
-#[must_use]
-pub fn rollback_versions(state: &State, service: &Service, stored: &StoredSpec) -> PayloadVersions {
-    if is_same_spec(&stored.spec, &service.current.spec) {
-        return stored.payload_versions.clone();
+/// What Docker's rollback restores. It names no revision, so it undoes no rotation.
+pub struct RollbackTarget {
+    /// Its template need not exist.
+    pub stored: StoredSpec,
+    pub warning: Option<String>,
+}
+
+/// Returns the previous spec with the rotations since then, if the service has one. After a rotation it returns the revision before that.
+pub fn rollback_target(state: &State, service: &Service) -> Result<Option<RollbackTarget>, RevisionError> {
+    let Some(mut stored) = service.previous.clone() else { return Ok(None) };
+    let mut warning = None;
+    if !has_just_rotated(state, service) {
+        stored.payload_versions = rollback_versions(state, service, &stored.spec, &stored.payload_versions);
+    } else if stored.spec.mode != service.current.spec.mode || runs_on_update(service) {
+        stored.payload_versions.clone_from(&service.current.payload_versions);
+    } else {
+        let number =
+            find_revision(service, &service_revisions(state, service), None, |it| is_same_revision(&it.stored, &stored))?.api.number;
+        let kept = RevisionError::KeptRotation { service: stored.spec.name.clone(), number };
+        warning = Some("the last change rotated a secret; the service keeps it, and returns to its earlier spec".to_owned());
+        stored = match restored_spec(state, service, None) {
+            // The client probably wants to stop this rotation, and would get an older release instead.
+            _ if service.is_updating() => return Err(kept),
+            Err(RevisionError::NoEarlierRevision(_)) => return Err(kept),
+            restored => restored?,
+        };
     }
-    restored_versions(state, &stored.spec, &stored.payload_versions, |id, number| rotated_version(state, id, number))
+    Ok(Some(RollbackTarget { stored, warning }))
 }
 
 fn find_revision<'a>(

@@ -119,7 +119,7 @@ pub fn update_service_with(
 /// Beyond this number a service forgets the secrets and configs that it no longer uses. Until then a rollback to them keeps its versions.
 const NEWEST_VERSIONS_MAX: usize = 100;
 
-fn raise_newest_versions(newest: &mut PayloadVersions, versions: &PayloadVersions, spec: &ServiceSpec) {
+pub(crate) fn raise_newest_versions(newest: &mut PayloadVersions, versions: &PayloadVersions, spec: &ServiceSpec) {
     if newest.len() > NEWEST_VERSIONS_MAX {
         *newest = spec.task_template.payload_ids().filter_map(|id| newest.remove_entry(id.as_str())).collect();
     }

@@ -8,6 +8,7 @@ use crate::{
     dirty_set::DirtySet,
     predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
+    rotations::keep_rotations,
     slots::{ServiceView, SlotKey},
     specs::template::{Template, Templates},
     volumes::{records::VolumeRecords, writers::explain_former_writer},
@@ -255,6 +256,7 @@ impl<'a> PlanningPass<'a> {
                 // Until the start of an update is stored, only a check of all slots finds the outdated ones.
                 self.dirty_set.mark_all_slots(id);
                 let mut service = Arc::clone(service);
+                changes.extend(keep_rotations(self.state, Arc::make_mut(&mut service), self.ids));
                 record_revision(self.state, Arc::make_mut(&mut service), "", self.now);
                 changes.push(Change::update(Object::Service(service)));
             }

@@ -27,7 +27,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         return;
     }
     let is_rollback = service.is_rolled_back();
-    if is_rollback && !is_same_spec(&old.current.spec, &service.current.spec) {
+    if is_rollback && old.canary.is_some() && !is_same_spec(&old.current.spec, &service.current.spec) {
         follow_rotations_again(state, service);
     }
     let restored = state.former_revisions(old.id).iter().rfind(|former| is_rollback && is_same_revision(&former.stored, &service.current));
@@ -58,8 +58,7 @@ pub fn is_same_revision(one: &StoredSpec, other: &StoredSpec) -> bool {
 }
 
 /// Like [`is_same_revision`], without the versions of secrets and configs.
-#[must_use]
-pub fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub(crate) fn is_same_spec(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one == other || without_count(one) == without_count(other)
 }
 

@@ -46,7 +46,7 @@ secrets: {{key: {{file: ./key}}}}"
     let pinned = expect_replacement("rotate_pinned", &pinned, "one")?;
     expect_exit(&stack.swarm("secret ls")?, 0, &["VERSION", "rotate_app (v3), rotate_pinned (v1)"])?;
 
-    stack.docker("service rollback --detach rotate_app")?.ok()?;
+    stack.swarm("service rollback --detach --to 2 rotate_app")?.ok()?;
     update(cluster, "rotate_pinned", "--pin second")?;
     expect_replacement("rotate_app", &app, "two")?;
     expect_replacement("rotate_pinned", &pinned, "three")?;

@@ -40,6 +40,10 @@ pub enum RevisionError {
     Job(String),
     #[error("revision {number} cannot be restored, because the canary of service {service} was not accepted; deploy it again instead")]
     RejectedCanary { number: u64, service: String },
+    #[error(
+        "a rollback keeps the rotated secret of service {service}; `swarm service rollback --to {number} {service}` returns to the old one"
+    )]
+    KeptRotation { service: String, number: u64 },
 }
 
 /// Returns the revisions, newest first.

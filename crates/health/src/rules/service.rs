@@ -6,7 +6,7 @@ use crate::{
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
-use swarm_planner::{ended_by_itself, is_unschedulable};
+use swarm_planner::{ended_by_itself, has_just_rotated, is_unschedulable};
 use swarm_state::Service;
 use swarm_types::{Severity, Timestamp, UpdateState};
 
@@ -84,7 +84,9 @@ fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
         matches!(update.state, UpdateState::Updating | UpdateState::Paused | UpdateState::Completed)
             && update.completed_at.is_none_or(|at| inputs.now.since(at) < RECENT_UPDATE)
     });
-    is_recent && service.previous.as_ref().is_some_and(|previous| previous.template != service.current.template)
+    is_recent
+        && !has_just_rotated(&inputs.view.state, service)
+        && service.previous.as_ref().is_some_and(|previous| previous.template != service.current.template)
 }
 
 fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {

@@ -18,7 +18,7 @@ mod slot;
 mod steady_state;
 mod update;
 
-use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, slots::SlotKey};
+use crate::{dirty_set::DirtySlots, plan::Progress, planning_pass::PlanningPass, rotations::missing_rotations, slots::SlotKey};
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
 use swarm_types::ServiceId;
@@ -46,6 +46,10 @@ pub(crate) fn reconcile_service(planning: &mut PlanningPass<'_>, id: ServiceId, 
     keys.retain(|key| !pass.is_held_by_volume_move(*key));
     keys.retain(|key| !steady_state::is_steady(&mut pass, *key));
     let Some(mut keys) = detect_failures(&mut pass, keys) else { return Progress::Partial };
+    if missing_rotations(pass.planning.state, &pass.service()).is_some() {
+        // This pass stores the template of the rollback, and the next one creates its tasks.
+        return Progress::Complete;
+    }
     canary::stop_surplus(&mut pass);
     for key in &keys {
         if pass.is_full() {

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A service follows only a version above the highest that it has had, so a rollback lasts.
-//! - Only a rollback that changes nothing else undoes the rotation of a secret for good.
+//! - `rotations.rs` decides which versions a rollback restores.
 
 mod choice;
 mod following;

@@ -45,7 +45,10 @@ fn update(world: &mut World, edit: impl FnOnce(&mut ServiceSpec)) {
     let mut spec = ServiceSpec::clone(&service.current.spec);
     edit(&mut spec);
     let versions = choose_payload_versions(&world.state, Some(&service), &spec, None);
-    let changes = update_service_with(&service, spec, versions, world.now, &mut world.ids);
+    let mut changes = update_service_with(&service, spec, versions, world.now, &mut world.ids);
+    if let Some(Change::Put { object: Object::Service(updated), .. }) = changes.last_mut() {
+        swarm_planner::record_revision(&world.state, Arc::make_mut(updated), "ann", world.now);
+    }
     world.commit(Actor::Operator, changes);
 }
 
@@ -217,4 +220,58 @@ fn a_rotation_outlasts_the_rollback_of_the_update_that_took_it_along() {
         settled_versions(&mut world);
         assert_eq!(settled_versions(&mut world), expected);
     }
+}
+
+fn with_automatic_rollback() -> World {
+    let config = UpdateConfig { parallelism: 1, failure_action: Some(FailureAction::Rollback), ..UpdateConfig::default() };
+    world_with(|spec| spec.update_config = Some(config))
+}
+
+fn fail_first_new_task(world: &mut World) {
+    let known = Vec::from_iter(world.state.tasks().map(|task| task.id));
+    for _ in 0..20 {
+        world.step();
+        world.run_agents();
+        if let Some(task) = world.state.clone().tasks().find(|task| !known.contains(&task.id) && task.status.state == TaskState::Running) {
+            return world.report_task(task, TaskState::Failed);
+        }
+    }
+    panic!("no new task runs:\n{}", world.tasks("web"));
+}
+
+#[test]
+fn an_automatic_rollback_starts_no_task_with_a_revoked_secret() {
+    for (has_canary, rotates_first) in [(false, true), (false, false), (true, true), (true, false)] {
+        let mut world = with_automatic_rollback();
+        if has_canary {
+            update(&mut world, label("swarm.canary", "1"));
+        }
+        if rotates_first {
+            publish(&mut world, false);
+        }
+        update(&mut world, |spec| container(spec).image = "image:2".into());
+        fail_first_new_task(&mut world);
+        if !rotates_first {
+            publish(&mut world, false);
+        }
+        let known = Vec::from_iter(world.state.tasks().map(|task| task.id));
+        world.settle_for(20);
+        assert!(world.update_status("web").starts_with("rollback_completed"), "{}", world.update_status("web"));
+        settled_versions(&mut world);
+        let new = world.state.tasks().filter(|task| !known.contains(&task.id)).filter_map(|task| world.state.spec(task.spec));
+        let versions = Vec::from_iter(new.map(|spec| PayloadVersionId::selected(key(), &spec.payload_versions).number));
+        assert_eq!(versions, vec![2; if has_canary { 1 } else { 2 }], "{has_canary} {rotates_first}");
+    }
+}
+
+#[test]
+fn a_rotation_that_has_failed_does_not_break_a_later_rollback() {
+    let mut world = with_automatic_rollback();
+    publish(&mut world, false);
+    follow(&mut world);
+    fail_first_new_task(&mut world);
+    assert_eq!(settled_versions(&mut world), [1, 1]);
+    update(&mut world, |spec| container(spec).image = "image:2".into());
+    fail_first_new_task(&mut world);
+    assert_eq!(settled_versions(&mut world), [1, 1]);
 }

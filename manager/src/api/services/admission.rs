@@ -18,10 +18,10 @@ use crate::api::{
 };
 use std::sync::Arc;
 use swarm_access::{Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec};
-use swarm_deploy::{repository_of, rollback_versions};
+use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
     CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update, choose_payload_versions, new_service_with,
-    rollback_service, set_registry_auth, start_rollback, track_writers, update_service_with,
+    rollback_service, rollback_versions, set_registry_auth, start_rollback, track_writers, update_service_with,
 };
 use swarm_planner::{SidecarError, check_sidecar_pairs};
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
@@ -163,6 +163,8 @@ pub(in crate::api) struct ResolvedUpdate {
     service: Arc<Service>,
     spec: ServiceSpec,
     auth: Option<Arc<RegistryAuth>>,
+    /// The versions of secrets and configs for a rollback.
+    restored: Option<PayloadVersions>,
     only_scales: bool,
     /// Keeps a failing update from restoring a spec that its client may not deploy.
     drops_previous: bool,
@@ -189,10 +191,12 @@ impl StatefulSteps for UpdateService {
         let service = Arc::clone(service);
         if let Some(spec) = scaled {
             let auth = service.current.registry_auth.clone();
-            return Ok(ResolvedUpdate { service, spec, auth, only_scales: true, drops_previous: false, warning: None });
+            return Ok(ResolvedUpdate { service, spec, auth, restored: None, only_scales: true, drops_previous: false, warning: None });
         }
         // A rollback resolves and checks the previous spec again, because its dependencies or its grants may have been removed.
-        let previous_spec = service.previous.as_ref().map(|previous| &*previous.spec);
+        let rollback = if self.spec.is_none() { rollback_target(&view.state, &service)? } else { None };
+        let previous = rollback.as_ref().map(|rollback| &rollback.stored);
+        let previous_spec = previous.map(|previous| &*previous.spec);
         let mut spec = self.spec.as_ref().or(previous_spec).ok_or(ApiError::NoPreviousSpec(service.id))?.clone();
         let pin_warning = self.keep_pin(&service, &mut spec);
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
@@ -201,11 +205,12 @@ impl StatefulSteps for UpdateService {
         let may_roll_back = CanaryPolicy::of(&spec).count > 0
             || spec.update_config.as_ref().is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
         Ok(ResolvedUpdate {
-            auth: self.choose_auth(view, &service, &spec),
+            auth: self.choose_auth(view, &service, previous, &spec),
+            restored: previous.map(|previous| previous.payload_versions.clone()),
             only_scales: false,
             drops_previous: may_roll_back
                 && admission.is_some_and(|admission| admission.is_privileged(&service.stable().unwrap_or(&service.current).spec)),
-            warning: describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning),
+            warning: describe_consequences(view, &spec, Some(&service.current.spec)).or(pin_warning).or_else(|| rollback?.warning),
             service,
             spec,
         })
@@ -218,10 +223,9 @@ impl StatefulSteps for UpdateService {
     }
 
     fn plan(&self, state: &State, update: ResolvedUpdate) -> ApiResult<WritePlan<Self::Output>> {
-        let ResolvedUpdate { service, spec, auth, only_scales, drops_previous, warning } = update;
+        let ResolvedUpdate { service, spec, auth, restored, only_scales, drops_previous, warning } = update;
         let warning = warning.or_else(|| autoscale::ignored_count_warning(self.spec.as_ref().filter(|_| self.step.is_none())?, &service));
         let previous = service.previous.as_ref().filter(|_| self.spec.is_none());
-        let restored = previous.map(|previous| rollback_versions(state, &service, previous));
         let keeps_rotation = previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
         // A rollback whose spec has gained limits, constraints or a rotation is stored as an update.
         let mut changes = if !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec) {
@@ -261,11 +265,11 @@ impl UpdateService {
     }
 
     /// Stored credentials may be an admin's. A deployer must neither send them to another registry nor pull another repository with them.
-    fn choose_auth(&self, view: &View, service: &Service, spec: &ServiceSpec) -> Option<Arc<RegistryAuth>> {
+    fn choose_auth(&self, view: &View, service: &Service, restored: Option<&StoredSpec>, spec: &ServiceSpec) -> Option<Arc<RegistryAuth>> {
         let StoredSpec { spec: source, registry_auth, .. } = match (&self.spec, &self.auth) {
             (Some(_), Some(auth)) => return Some(Arc::clone(auth)),
             (Some(_), None) if !self.uses_previous_auth => &service.current,
-            _ => service.previous.as_ref()?,
+            _ => restored.or(service.previous.as_ref())?,
         };
         registry_auth.clone().filter(|_| view.principal.is_cluster_admin() || repository_of(source) == repository_of(spec))
     }
@@ -297,7 +301,7 @@ pub(in crate::api) fn check_version(service: &Service, version: Option<Version>)
 pub(in crate::api) enum StackStep {
     /// The versions of the stack file. A pin overrides them.
     Deploy(PayloadVersions),
-    /// Exactly the versions of an earlier revision.
+    /// The versions of an earlier revision. A rotation overrides them.
     Restore(PayloadVersions),
 }
 
@@ -330,7 +334,9 @@ fn choose_versions(state: &State, existing: Option<&Service>, spec: &ServiceSpec
     match step {
         None => choose_payload_versions(state, existing, spec, None),
         Some(StackStep::Deploy(versions)) => choose_payload_versions(state, existing, spec, Some(versions)),
-        Some(StackStep::Restore(versions)) => versions.clone(),
+        Some(StackStep::Restore(versions)) => {
+            existing.map_or_else(|| versions.clone(), |service| rollback_versions(state, service, spec, versions))
+        }
     }
 }
 

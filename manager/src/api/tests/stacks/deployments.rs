@@ -204,6 +204,33 @@ async fn the_rollback_of_a_service_keeps_the_rotation_that_its_update_took_along
 }
 
 #[tokio::test]
+async fn only_a_rollback_that_names_its_revision_undoes_a_rotation() {
+    let (world, deployer) = shop().await;
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_db", "db:1"), idle("shop_web", "web:1")])).await;
+    allowed(deployer.update("shop_web", "", |spec| with_container(spec, "Image", json!("web:2"))).await);
+    rotate_key(&world).await;
+    allowed(deployer.update("shop_web", "rollback=previous", |spec| spec).await);
+    let (_, refusal) = deployer.update("shop_db", "rollback=previous", |spec| spec).await;
+    assert!(refusal.to_string().contains("`swarm service rollback --to 1 shop_db`"), "{refusal}");
+    assert_eq!(live(&world), "db:1/2 web:1/2 key/2");
+    allowed(deployer.post("/swarm/services/shop_db/rollback?to=1", &Value::Null).await);
+    assert_eq!(live(&world), "db:1/1 web:1/2 key/2");
+}
+
+#[tokio::test]
+async fn the_rollback_of_a_stack_takes_along_a_rotation_that_its_deployment_has_delayed() {
+    let (world, deployer) = shop().await;
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_db", "db:1")])).await;
+    allowed(deployer.post(DEPLOY, &ordered_file("AAAA")).await);
+    settle(&world).await;
+    rotate_key(&world).await;
+    assert_eq!(live(&world), "db:2/1 key/2");
+    allowed(deployer.post(ROLLBACK, &Value::Null).await);
+    settle(&world).await;
+    assert_eq!(live(&world), "db:1/2 key/2");
+}
+
+#[tokio::test]
 async fn a_waiting_canary_keeps_a_rotation_from_no_other_service() {
     let (world, deployer) = shop().await;
     let with_canary = |image| {
