@@ -22,11 +22,15 @@ pub(super) fn cancel_jobs(state: &State, deployment: &StackDeployment, is_rollba
     deployment.steps.iter().filter_map(cancel).collect()
 }
 
-/// Says which run of a scheduled job delays the prune. A run that has started since the last step does not, so that the wait ends.
-pub(super) fn describe_awaited_run(state: &State, deployment: &StackDeployment) -> Option<String> {
-    deployment.prune.iter().find_map(|(name, baseline)| {
+/// Returns the pruned jobs that delay the prune, each with its run. A run that has started since the last step does not count.
+pub(super) fn awaited_runs<'a>(state: &'a State, deployment: &'a StackDeployment) -> impl Iterator<Item = (&'a String, u64)> {
+    deployment.prune.iter().filter_map(|(name, baseline)| {
         let schedule = state.service(baseline.id)?.schedule.as_ref()?;
         let is_awaited = |number: &&u64| schedule.run(**number).is_some_and(|run| run.started_at <= deployment.progressed_at);
-        Some(format!("waits for run {} of {name} to end", schedule.active.keys().find(is_awaited)?))
+        Some((name, *schedule.active.keys().find(is_awaited)?))
     })
+}
+
+pub(super) fn describe_awaited_run(state: &State, deployment: &StackDeployment) -> Option<String> {
+    awaited_runs(state, deployment).next().map(|(name, number)| format!("waits for run {number} of {name} to end"))
 }

@@ -3,11 +3,11 @@
 use super::{
     LeaderTime,
     baseline::{find_other_author, staged_revision_index},
-    jobs::describe_awaited_run,
+    jobs::awaited_runs,
     judgement::{Judge, stop_job_retries},
     observation::Observation,
     takeover::takes_over,
-    verdict::{end_deployment, fail_deployment},
+    verdict::{fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
 use crate::history::{baseline_of, count_of, is_deployed, revision_of, rotate_service, with_count};
@@ -83,11 +83,11 @@ fn run_round<W: StackWriter>(writer: &mut W, view: &DeploymentView<'_>, stack: &
     // A rollback lets the other services finish, because nothing follows its failure.
     if let Some(step) = failed.find(|step| !may_fail(&state, view, &deployment, step)).filter(|_| is_finished || !deployment.is_rollback) {
         writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
-    } else if is_finished && describe_awaited_run(&state, &deployment).is_some() {
+    } else if is_finished && awaited_runs(&state, &deployment).next().is_some() && !judge.has_timed_out() {
         return Ok(());
     } else if is_finished && view.running_migrations.is_empty() {
         complete_stack(writer, &deployment)?;
-        end_deployment(stack, if deployment.outcome == Outcome::RollingBack { Outcome::RolledBack } else { Outcome::Succeeded }, time.now);
+        finish_deployment(&state, stack, time.now);
     } else if deployment.steps.iter().any(is_due) {
         begin_steps(writer, &mut stack.deployment, is_due, time.now)?;
     } else if judge.has_timed_out() {
@@ -233,10 +233,11 @@ fn mark_rollback(service: &Service, now: Timestamp) -> Change {
     Change::update(Object::Service(Arc::new(service)))
 }
 
-/// Prunes, and makes the deployed versions of secrets and configs current.
+/// Prunes all but the jobs with an awaited run, and makes the deployed versions of secrets and configs current.
 fn complete_stack<W: StackWriter>(writer: &mut W, deployment: &StackDeployment) -> Result<(), W::Error> {
     let state = writer.state().clone();
-    for service in deployment.prune.values().filter_map(|baseline| state.service(baseline.id)) {
+    let idle = deployment.prune.iter().filter(|(name, _)| awaited_runs(&state, deployment).all(|(running, _)| running != *name));
+    for service in idle.filter_map(|(_, baseline)| state.service(baseline.id)) {
         writer.remove_service(service)?;
     }
     for (key, version) in deployed_versions(&state, deployment) {

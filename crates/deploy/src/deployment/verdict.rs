@@ -2,7 +2,7 @@
 
 use super::{
     baseline::find_other_author,
-    jobs::cancel_jobs,
+    jobs::{awaited_runs, cancel_jobs},
     start::new_step,
     takeover::takes_over,
     waiting::{has_begun, has_failed},
@@ -77,6 +77,25 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
         }
     }
     set_outcome(stack, Outcome::RollingBack, now);
+}
+
+/// Ends a deployment whose steps are done. A job that it could not prune fails it, but takes nothing back: its revision works.
+pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp) {
+    let jobs = Vec::from_iter(awaited_runs(state, &stack.deployment).map(|(name, _)| name.as_str())).join(" ");
+    let is_taken_back = stack.deployment.outcome == Outcome::RollingBack;
+    end_deployment(stack, if is_taken_back { Outcome::RolledBack } else { Outcome::Succeeded }, now);
+    if jobs.is_empty() {
+        return;
+    }
+    let deployment = &mut stack.deployment;
+    let mut note = format!("a job was not removed, because its run outlasts the timeout; run `swarm service rm {jobs}` after that run");
+    truncate_status_text(&mut note);
+    if is_taken_back {
+        deployment.message = format!("{}; {note}", deployment.message);
+    } else {
+        deployment.message = note;
+        deployment.outcome = Outcome::Failed;
+    }
 }
 
 pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp) {

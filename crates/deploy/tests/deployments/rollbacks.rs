@@ -70,11 +70,25 @@ fn a_rollback_removes_a_scheduled_job_after_its_active_run() {
     assert_eq!(world.deploy("web=2; backup=stuck job minutely"), "succeeded");
     world.run_until(|world| !world.running("backup").is_empty());
     world.roll_back();
-    world.run_for(700);
+    world.run_for(90);
     assert_eq!([world.running("web"), world.running("backup")], [["1"], ["stuck"]]);
     assert_eq!(world.deployment().message, "waits for run 1 of backup to end");
     world.report("backup", TaskState::Complete, "");
     assert_eq!((&*world.finish(), &*world.images()), ("succeeded", "web=1"));
+}
+
+#[test]
+fn a_run_that_outlasts_the_timeout_ends_the_wait_and_keeps_its_job() {
+    let mut world = World::deployed("web=1");
+    assert_eq!(world.deploy("web=2; cache=1; backup=stuck job minutely"), "succeeded");
+    world.run_until(|world| !world.running("backup").is_empty());
+    world.roll_back();
+    let verdict = world.finish();
+    assert!(verdict.starts_with("failed") && verdict.contains("`swarm service rm backup`"), "{verdict}");
+    assert_eq!((&*world.images(), world.running("backup")), ("backup=stuck web=1", vec!["stuck"]));
+    world.roll_back();
+    world.run_for(20);
+    assert_eq!(world.running("web"), ["1"], "a second attempt has the same target");
 }
 
 #[test]
