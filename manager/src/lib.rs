@@ -25,6 +25,7 @@ pub mod loops;
 mod metrics;
 pub mod node_reports;
 pub mod node_streams;
+mod outbound_tls;
 pub mod peer;
 pub mod raft;
 pub mod recovery;

@@ -1,14 +1,12 @@
 //! Sends one HTTP request of a channel.
 
 use super::destination::InvalidDestination;
+use crate::outbound_tls::{build_http_client, load_host_roots};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{Method, Request, Uri, header};
 use http_body_util::Full;
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use rustls::{ClientConfig, RootCertStore};
-use std::sync::Arc;
+use rustls::RootCertStore;
 use swarm_engine_api::decode_path;
 use tower::BoxError;
 use url::{Position, Url};
@@ -31,14 +29,11 @@ impl HttpTarget {
     pub(super) async fn send(&self, body: Option<serde_json::Value>) -> Result<(), BoxError> {
         let mut roots = RootCertStore::empty();
         if self.uri.scheme_str() == Some("https") {
-            roots.add_parsable_certificates(crate::blocking::run(rustls_native_certs::load_native_certs).await?.certs);
+            roots = crate::blocking::run(load_host_roots).await?;
             if roots.is_empty() {
                 return Err("the manager has no root certificates: install the package ca-certificates".into());
             }
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-        let tls = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let mut request = Request::get(&self.uri).header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
@@ -47,8 +42,7 @@ impl HttpTarget {
             request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/json");
         }
         let request = request.body(Full::new(Bytes::from(body.map(|body| body.to_string()).unwrap_or_default())))?;
-        let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
-        let status = client.request(request).await?.status();
+        let status = build_http_client(roots).request(request).await?.status();
         if status.is_success() { Ok(()) } else { Err(format!("the response has the status {status}").into()) }
     }
 }

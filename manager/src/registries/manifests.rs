@@ -2,16 +2,11 @@
 //!
 //! Each manifest must have the digest under which it was requested, so the result does not depend on the transport.
 
+use crate::outbound_tls::{HttpClient, build_http_client, load_host_roots};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
-use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::Value;
 use std::{collections::BTreeSet, sync::Arc};
@@ -54,7 +49,7 @@ fn request_error(error: impl Into<BoxError>) -> ManifestError {
 
 /// Reads from one repository.
 pub(crate) struct RegistryClient {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: HttpClient,
     image: ImageReference,
     auth: Option<Arc<RegistryAuth>>,
     /// Whether the engine may reach the registry without TLS.
@@ -68,14 +63,9 @@ impl RegistryClient {
     pub(crate) fn new(image: ImageReference, auth: Option<Arc<RegistryAuth>>, is_insecure: bool) -> Self {
         let files = std::fs::read_dir(format!("/etc/docker/certs.d/{}", image.domain)).into_iter().flatten().flatten();
         let files = files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|extension| extension == "crt"));
-        let mut roots = RootCertStore::empty();
+        let mut roots = load_host_roots();
         roots.add_parsable_certificates(files.filter_map(|path| CertificateDer::pem_file_iter(path).ok()).flatten().flatten());
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().expect("the default provider supports the default versions");
-        let tls = builder.with_root_certificates(roots).with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
-        Self { http: Client::builder(TokioExecutor::new()).build(connector), image, auth, is_insecure, authorization: None }
+        Self { http: build_http_client(roots), image, auth, is_insecure, authorization: None }
     }
 
     /// Returns the digests of the configs. It reads only the platforms that `is_needed` accepts, because registries count each manifest.

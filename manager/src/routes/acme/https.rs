@@ -1,12 +1,13 @@
 //! Sends the requests of `instant_acme`, with bounds on time and size, and keeps the `Retry-After` that its errors lack.
 
+use crate::outbound_tls::{build_tls_config, load_host_roots};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::RootCertStore;
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use std::{sync::Arc, time::Duration};
 use swarm_types::Timestamp;
@@ -17,9 +18,6 @@ use tower::{BoxError, ServiceExt as _};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response is a chain of a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// The CA bundles of common Linux distributions.
-const SYSTEM_ROOTS: [&str; 4] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::routes) enum HttpsError {
@@ -39,19 +37,12 @@ pub(super) struct HttpsClient {
 impl HttpsClient {
     /// Trusts the PEM `ca_cert`, or the host's roots if it is empty. `retry_after_tx` receives the `Retry-After` of failed requests.
     pub(super) fn new(ca_cert: &str, retry_after_tx: watch::Sender<Timestamp>) -> Result<Self, HttpsError> {
-        let pem = if ca_cert.is_empty() { SYSTEM_ROOTS.iter().find_map(|path| std::fs::read(path).ok()) } else { Some(ca_cert.into()) };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem.unwrap_or_default()).map_while(Result::ok));
+        let mut roots = if ca_cert.is_empty() { load_host_roots() } else { RootCertStore::empty() };
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_cert.as_bytes()).map_while(Result::ok));
         if roots.is_empty() {
             return Err(HttpsError::NoRoots);
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-        let config = builder
-            .with_safe_default_protocol_versions()
-            .expect("the default provider supports the default versions")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Ok(Self { tls: Arc::new(config).into(), retry_after_tx })
+        Ok(Self { tls: Arc::new(build_tls_config(roots)).into(), retry_after_tx })
     }
 
     async fn send(&self, mut request: Request<BodyWrapper<Bytes>>) -> Result<Response<Full<Bytes>>, BoxError> {
