@@ -1,6 +1,8 @@
 //! Records in each service which configs the digest of its image stands for, while the registry responds.
 //!
 //! A node verifies the image of another node against this record after its pull has failed. Each digest costs its service one write.
+//!
+//! Invariant: a registry gets one read at a time, so each read sees what the earlier ones have left of its pull limit.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use crate::{
@@ -30,6 +32,7 @@ const READS_PER_PASS_MAX: usize = 8;
 /// Other credentials get an attempt of their own.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct ManifestRead {
+    registry: String,
     image: String,
     digest: String,
     auth: Option<Arc<RegistryAuth>>,
@@ -56,6 +59,8 @@ impl ImageManifests {
         let by_digest: BTreeMap<_, _> = missing.iter().map(|(_, read)| read).filter(is_due).map(|read| (&read.digest, read)).collect();
         let mut due: Vec<_> = by_digest.into_values().collect();
         due.sort_by_key(|read| self.retries.get(*read).copied());
+        let mut registries = BTreeSet::new();
+        due.retain(|read| registries.insert(read.registry.clone()));
         due.truncate(READS_PER_PASS_MAX);
         let attempts: Vec<_> = due.iter().map(|read| timeout(READ_TIMEOUT, read_configs(&self.context, state, read))).collect();
         let results = join_all(attempts).await;
@@ -64,12 +69,23 @@ impl ImageManifests {
                 Ok(configs) => drop(self.configs.insert(read.digest.clone(), configs)),
                 Err(error) => {
                     tracing::info!(image = read.image, error = crate::chain(&*error), "could not read the manifest of an image");
+                    if matches!(error.downcast_ref(), Some(ManifestError::PullLimit)) {
+                        self.postpone_account(read, missing);
+                    }
                     let is_final = error.downcast_ref::<ManifestError>().is_some_and(ManifestError::is_final);
                     self.retries.insert((*read).clone(), Instant::now() + if is_final { REFUSED_DELAY } else { RETRY_DELAY });
                 }
             }
         }
         !due.is_empty()
+    }
+
+    /// A pull limit applies to all reads with the same registry and credentials.
+    fn postpone_account(&mut self, limited: &ManifestRead, missing: &[(ServiceId, ManifestRead)]) {
+        let retry_at = Instant::now() + RETRY_DELAY;
+        for (_, read) in missing.iter().filter(|(_, read)| read.registry == limited.registry && read.auth == limited.auth) {
+            self.retries.entry(read.clone()).and_modify(|at| *at = retry_at.max(*at)).or_insert(retry_at);
+        }
     }
 }
 
@@ -119,7 +135,11 @@ fn list_missing(state: &State) -> Vec<(ServiceId, ManifestRead)> {
         let digest = image.split_once('@').map(|(_, digest)| digest).filter(|digest| !service.image_configs.contains_key(*digest))?;
         let login = login_for_service(state, &stored.spec);
         let auth = login.map(|login| Arc::clone(&login.auth)).or_else(|| stored.registry_auth.clone());
-        Some((service.id, ManifestRead { image: image.to_owned(), digest: digest.to_owned(), auth, is_stored_login: login.is_some() }))
+        let registry = ImageReference::parse(image).ok()?.domain;
+        Some((
+            service.id,
+            ManifestRead { registry, image: image.to_owned(), digest: digest.to_owned(), auth, is_stored_login: login.is_some() },
+        ))
     };
     state.services().flat_map(|service| service.active_specs().filter_map(move |stored| find(service, stored))).collect()
 }

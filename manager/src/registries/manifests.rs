@@ -30,14 +30,16 @@ pub(crate) enum ManifestError {
     Status(StatusCode),
     #[error("the registry sent another manifest than {0}")]
     Digest(String),
+    #[error("the rest of the registry's pull limit is left to the nodes")]
+    PullLimit,
 }
 
 impl ManifestError {
     /// Whether another attempt with the same credentials would have the same result.
     pub(crate) fn is_final(&self) -> bool {
         match self {
-            Self::Request(_) => false,
-            Self::Status(status) => status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS,
+            Self::Request(_) | Self::PullLimit => false,
+            Self::Status(status) => status.is_client_error(),
             Self::Digest(_) => true,
         }
     }
@@ -74,6 +76,7 @@ impl RegistryClient {
         digest: &str,
         is_needed: impl Fn(Platform) -> bool,
     ) -> Result<BTreeSet<String>, ManifestError> {
+        self.check_pull_limit(digest).await?;
         let mut manifests = vec![self.read_manifest(digest).await?];
         let mut digests = Vec::new();
         for entry in manifests[0]["manifests"].as_array().into_iter().flatten() {
@@ -89,14 +92,26 @@ impl RegistryClient {
         Ok(manifests.iter().filter_map(|manifest| read_digest(&manifest["config"])).collect())
     }
 
-    async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
-        let mut response = self.request_manifest(expected).await?;
+    /// Fails once half of the limit is used. Docker Hub announces it as in `ratelimit-limit: 100;w=21600`, and counts no `HEAD`.
+    async fn check_pull_limit(&mut self, digest: &str) -> Result<(), ManifestError> {
+        let response = self.request_with_login(Method::HEAD, digest).await?;
+        let count = |name: &str| response.headers().get(name)?.to_str().ok()?.split(';').next()?.trim().parse::<u64>().ok();
+        let is_scarce = count("ratelimit-remaining").zip(count("ratelimit-limit")).is_some_and(|(remaining, limit)| remaining <= limit / 2);
+        if is_scarce { Err(ManifestError::PullLimit) } else { Ok(()) }
+    }
+
+    async fn request_with_login(&mut self, method: Method, digest: &str) -> Result<Response<Bytes>, ManifestError> {
+        let mut response = self.request_manifest(&method, digest).await?;
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = response.headers().get(header::WWW_AUTHENTICATE).and_then(|value| value.to_str().ok());
             self.authorization = self.authorize(challenge.unwrap_or_default()).await?;
-            response = self.request_manifest(expected).await?;
+            response = self.request_manifest(&method, digest).await?;
         }
-        let body = body_of(response)?;
+        Ok(response)
+    }
+
+    async fn read_manifest(&mut self, expected: &str) -> Result<Value, ManifestError> {
+        let body = body_of(self.request_with_login(Method::GET, expected).await?)?;
         let hex = digest(&SHA256, &body).as_ref().iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
         if expected != format!("sha256:{hex}") {
             return Err(ManifestError::Digest(expected.to_owned()));
@@ -104,12 +119,12 @@ impl RegistryClient {
         serde_json::from_slice(&body).map_err(request_error)
     }
 
-    async fn request_manifest(&self, digest: &str) -> Result<Response<Bytes>, ManifestError> {
+    async fn request_manifest(&self, method: &Method, digest: &str) -> Result<Response<Bytes>, ManifestError> {
         let host = if self.image.domain == "docker.io" { "registry-1.docker.io" } else { self.image.domain.as_str() };
         let url = |scheme: &str| Url::parse(&format!("{scheme}://{host}/v2/{}/manifests/{digest}", self.image.path)).map_err(request_error);
         let authorization = self.authorization.as_deref();
-        match self.send(url("https")?, authorization, None).await {
-            Err(_) if self.is_insecure => self.send(url("http")?, authorization, None).await,
+        match self.send(method, url("https")?, authorization, None).await {
+            Err(_) if self.is_insecure => self.send(method, url("http")?, authorization, None).await,
             response => response,
         }
     }
@@ -130,19 +145,29 @@ impl RegistryClient {
             url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).extend_pairs(grant).finish()
         });
         url.query_pairs_mut().extend_pairs(pairs);
-        let body = body_of(self.send(url, basic.as_deref(), form).await?)?;
+        let body = body_of(self.send(&Method::GET, url, basic.as_deref(), form).await?)?;
         let issued: Value = serde_json::from_slice(&body).map_err(request_error)?;
         Ok(issued["token"].as_str().or(issued["access_token"].as_str()).map(|token| format!("Bearer {token}")))
     }
 
     /// Posts the `form` if there is one. Follows redirects, and sends no credentials to another origin.
-    async fn send(&self, mut url: Url, authorization: Option<&str>, form: Option<String>) -> Result<Response<Bytes>, ManifestError> {
+    async fn send(
+        &self,
+        method: &Method,
+        mut url: Url,
+        authorization: Option<&str>,
+        form: Option<String>,
+    ) -> Result<Response<Bytes>, ManifestError> {
         let origin = url.origin();
         for _ in 0..=REDIRECTS_MAX {
             if url.scheme() != "https" && !self.is_insecure {
                 return Err(request_error("the registry refers to an address without TLS"));
             }
-            let mut request = Request::get(url.as_str()).header(header::ACCEPT, MANIFEST_TYPES).header(header::USER_AGENT, "swarm");
+            let mut request = Request::builder()
+                .method(method)
+                .uri(url.as_str())
+                .header(header::ACCEPT, MANIFEST_TYPES)
+                .header(header::USER_AGENT, "swarm");
             if let Some(value) = authorization.filter(|_| url.origin() == origin) {
                 request = request.header(header::AUTHORIZATION, value);
             }
@@ -152,6 +177,9 @@ impl RegistryClient {
             }
             let request = request.body(Full::from(form.unwrap_or_default())).map_err(request_error)?;
             let (head, body) = self.http.request(request).await.map_err(request_error)?.into_parts();
+            if head.status == StatusCode::TOO_MANY_REQUESTS {
+                return Err(ManifestError::PullLimit);
+            }
             let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
             let Some(location) = location.filter(|_| head.status.is_redirection()) else {
                 let body = Limited::new(body, MANIFEST_BYTES_MAX).collect().await.map_err(ManifestError::Request)?;
@@ -180,6 +208,26 @@ mod tests {
 
     fn digest_of(text: &str) -> String {
         digest(&SHA256, text.as_bytes()).as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    }
+
+    #[tokio::test]
+    async fn the_reads_leave_half_of_the_pull_limit() {
+        use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+        static REMAINING: AtomicU32 = AtomicU32::new(4);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let image = format!("{}/shop", listener.local_addr().unwrap());
+        let serve = |method: Method| {
+            let remaining = REMAINING.fetch_sub(u32::from(method == Method::GET), Relaxed);
+            std::future::ready(([("ratelimit-limit", "4;w=60".to_owned()), ("ratelimit-remaining", format!("{remaining};w=60"))], "{}"))
+        };
+        let _server =
+            tokio_util::task::AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, Router::new().fallback(serve)).into_future()));
+        for is_postponed in [false, false, true] {
+            let read =
+                RegistryClient::new(ImageReference::parse(&image).unwrap(), None, true).read_configs(&digest_of("{}"), |_| true).await;
+            assert_eq!(matches!(read, Err(ManifestError::PullLimit)), is_postponed, "{read:?}");
+        }
+        assert_eq!(REMAINING.load(Relaxed), 2);
     }
 
     #[tokio::test]
