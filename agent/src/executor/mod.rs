@@ -19,6 +19,7 @@ pub mod docker;
 pub mod fake;
 pub mod files;
 mod local_data;
+mod port_handover;
 mod process_exit;
 mod pull_failure;
 mod throttle;
@@ -92,6 +93,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Sends the stop signal, kills the container after `grace` (whole seconds), and waits for its exit. Succeeds if it does not run or
     /// exist.
     fn stop<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()>;
+
+    /// Like [`Executor::stop`], for a sidecar whose primary stays. New connections to its TCP ports wait for its successor.
+    fn stop_sidecar<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {
+        self.stop(id, grace)
+    }
 
     /// Reads the grace period from the container, for a task whose spec is unknown. Zero if the container does not exist.
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;

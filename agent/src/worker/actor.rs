@@ -316,12 +316,13 @@ impl Actor {
     async fn stop(&mut self, id: ContainerId, since: Instant) -> Result<(), StepError> {
         let executor = Arc::clone(&self.context.executor);
         let grace = self.record.grace;
+        let primary_stays = self.directives.borrow().role.primary().is_some_and(|primary| !primary.has_ended);
         let stop = async {
             // An unhealthy task gets new requests until it has ended.
             if !self.record.unhealthy {
                 wait_for_requests(&*executor, &self.context.networks, self.id, self.record.primary, since, grace).await;
             }
-            executor.stop(&id, grace).await
+            if primary_stays && !self.record.unhealthy { executor.stop_sidecar(&id, grace).await } else { executor.stop(&id, grace).await }
         };
         tokio::select! {
             biased;

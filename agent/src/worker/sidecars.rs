@@ -33,7 +33,7 @@ pub(super) struct PrimaryState {
     /// The sidecar depends on the health of the primary, whose container has not passed a check yet.
     awaits_health: bool,
     is_stopping: bool,
-    has_ended: bool,
+    pub(super) has_ended: bool,
 }
 
 impl PrimaryState {

@@ -61,6 +61,7 @@ pub use netfilter::firewall::observe_blocked_bridges;
 pub use netfilter::ipv6_egress::{EgressBridge, HostEgress};
 pub use netfilter::lost_masquerade::observe_lost_engine_rules;
 pub use netfilter::port_counters::PortCounters;
+pub use netfilter::port_hold::PortHold;
 pub use netfilter::task_filter::{BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig};
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};

@@ -83,7 +83,7 @@ pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(clus
     deploy: {{replicas: 2}}
   proxy:
     image: {WEB_1}
-    entrypoint: [sh, -c, 'trap \"sleep 1; exit\" TERM; {fetch} 127.0.0.1:8081 || exit 1; httpd -f -p 8080 -h /www & wait']
+    entrypoint: [sh, -c, 'trap \"killall httpd; sleep 1; exit\" TERM; {fetch} 127.0.0.1:8081 || exit 1; httpd -f -p 8080 -h /www & wait']
     healthcheck: {{test: '{fetch} 127.0.0.1:8080 && {fetch} web:8080', {timing}}}
     network_mode: service:web
     depends_on: {{web: {{condition: service_healthy}}}}
@@ -93,11 +93,16 @@ pub(super) fn a_proxy_sidecar_starts_in_order_and_is_updated_under_requests(clus
     let host = cluster.host(1);
     let request = || host.http_get((host.ip(), PORT), "/");
     cluster.until("a response of a sidecar", LONG_TIMEOUT, request)?;
-    std::thread::scope(|scope| {
-        let update = scope.spawn(|| stack.swarm("service update --no-resolve-image --force front_proxy")?.ok());
-        while !update.is_finished() {
-            request().context("a request failed during the update")?;
-        }
-        update.join().expect("the update does not panic").map(drop)
-    })
+    let update_under_requests = |flags: &str| {
+        std::thread::scope(|scope| {
+            let update = scope.spawn(|| stack.swarm(&format!("service update --no-resolve-image --force {flags} front_proxy"))?.ok());
+            while !update.is_finished() {
+                request().context("a request failed during the update")?;
+            }
+            update.join().expect("the update does not panic").map(drop)
+        })
+    };
+    update_under_requests("--update-parallelism 1")?;
+    // No other task serves meanwhile, as with one replica.
+    update_under_requests("--update-parallelism 2")
 }

@@ -9,6 +9,7 @@ mod authenticated_pull;
 mod client;
 mod container_state;
 mod create_body;
+mod create_request;
 mod describe;
 mod events;
 mod image;
@@ -35,19 +36,20 @@ use crate::{
     images::Images,
     log_files::LogArchive,
     network::{NetworkStatus, Networks, TaskIsolation, host_network::Ipv6Egress},
-    task_labels::{LABEL_CREATOR, LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
+    task_labels::{LABEL_CREATOR, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
 };
 use bollard::{
     Docker,
     errors::Error as BollardError,
-    models::{ContainerCreateBody, ContainerCreateResponse, ContainerSummary, Mount},
+    models::{ContainerSummary, Mount},
     query_parameters::{
-        CreateContainerOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-        StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
+        KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
+        StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
     },
 };
 use client::{Engine, EngineClient, status_of};
+use create_request::{create_from_image, is_name_taken};
 use events::{container_event, events_options};
 use futures_util::{StreamExt as _, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
 use mounts::socket_mounts::ApiSockets;
@@ -397,6 +399,10 @@ impl Executor for DockerExecutor {
         }))
     }
 
+    fn stop_sidecar<'a>(&'a self, id: &'a ContainerId, grace: Duration) -> ExecutorFuture<'a, ()> {
+        Box::pin(super::port_handover::stop_with_held_ports(id, self.stop(id, grace)))
+    }
+
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration> {
         Box::pin(async move {
             let inspected = self.client.inspect_container(&self.client.engine().await?, id.as_str()).await?;
@@ -552,31 +558,6 @@ impl Executor for DockerExecutor {
         };
         stream.try_flatten_stream().boxed()
     }
-}
-
-/// Falls back on the agent's copy of the image. The inner result is the engine's response.
-async fn create_from_image(
-    engine: &Engine,
-    images: &image::ImagePuller,
-    config: &ContainerConfig,
-    mut body: ContainerCreateBody,
-) -> Result<Result<ContainerCreateResponse, BollardError>, ExecutorError> {
-    let docker = engine.docker();
-    let options = CreateContainerOptionsBuilder::new().name(&config.name).build();
-    let is_missing = |created: &Result<_, _>| created.as_ref().is_err_and(|error| status_of(error) == Some(404));
-    let created = docker.create_container(Some(options.clone()), quick_health::with_quick_health(engine, body.clone()).await).await;
-    let copy =
-        if is_missing(&created) && config.restriction.is_none() { images.reference_of_copy(&config.spec.image).await? } else { None };
-    let Some(copy) = copy else { return Ok(created) };
-    let reference = body.image.replace(copy).unwrap_or_default();
-    body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
-    let from_copy = docker.create_container(Some(options), quick_health::with_quick_health(engine, body).await).await;
-    Ok(if is_missing(&from_copy) { created } else { from_copy })
-}
-
-/// The status alone is ambiguous, because a volume of another driver is also a conflict.
-fn is_name_taken(error: &BollardError) -> bool {
-    matches!(error, BollardError::DockerResponseServerError { status_code: 409, message } if message.contains("container name"))
 }
 
 /// Waits with a timeout, because the engine does not report every failed removal.

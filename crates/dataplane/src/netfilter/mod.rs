@@ -13,5 +13,6 @@ pub(crate) mod nf_tables;
 pub(crate) mod nft;
 pub(crate) mod peer_usage;
 pub(crate) mod port_counters;
+pub(crate) mod port_hold;
 pub(crate) mod table_loader;
 pub(crate) mod task_filter;
