@@ -8,6 +8,7 @@ use swarm_agent::{
     chain,
     config::Flags,
     daemon,
+    executor::job_standby::{JOB_STANDBY_SUBCOMMAND, run_job_standby},
     network::{
         DNS_STANDBY_SUBCOMMAND, STANDBY_SUBCOMMAND, START_STANDBY_SUBCOMMAND, TUNNEL_SUBCOMMAND, run_dns_standby, run_standby,
         start_standby,
@@ -20,6 +21,9 @@ fn main() -> ExitCode {
     }
     if std::env::args_os().nth(1).is_some_and(|word| word == STANDBY_SUBCOMMAND) {
         return outcome(run_standby(std::env::args().skip(2)));
+    }
+    if std::env::args_os().nth(1).is_some_and(|word| word == JOB_STANDBY_SUBCOMMAND) {
+        return outcome(run_job_standby(std::env::args().skip(2)));
     }
     if let [_, word, state_dir, socket] = &std::env::args_os().collect::<Vec<_>>()[..]
         && word == START_STANDBY_SUBCOMMAND

@@ -14,7 +14,7 @@ use crate::{
     Endpoint, chain,
     config::{Config, LogFormat, LogLevel},
     doctor::Doctor,
-    executor::{DockerExecutor, Executor as _},
+    executor::{DockerExecutor, Executor as _, job_standby},
     gateway::{Engine, Gateway, NodeServices, Socket, VolumeGuard},
     host_context::HostContext,
     images::Images,
@@ -195,13 +195,21 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         // Tasks would fail without these loops. The next agent adopts the networks unchanged.
         _ = &mut network_loops => Err(DaemonError::NetworkLoopExit),
     };
-    networks.hand_over_dns().await;
+    start_standbys(&config, &networks).await;
     stop.cancel();
     loops.close();
     if timeout(STOP_TIMEOUT, loops.wait()).await.is_err() {
         tracing::warn!("a loop did not stop in time");
     }
     result
+}
+
+/// Starts the processes that act for the agent until it returns.
+async fn start_standbys(config: &Config, networks: &Networks) {
+    networks.hand_over_dns().await;
+    if let Err(error) = job_standby::spawn(&config.state_dir, &config.docker_host.to_string(), &networks.unfinished_jobs()) {
+        tracing::warn!(%error, "a job that completes now runs again if dockerd restarts before the agent");
+    }
 }
 
 /// Connects the executor with the networks. The returned future runs the network loops.
@@ -220,6 +228,7 @@ fn prepare_containers(
     let executor = Arc::new(
         executor
             .with_images(images, paths.confirmed_images.clone())
+            .with_completed_jobs(job_standby::dismiss(&config.state_dir))
             .with_files(paths.files.clone())
             .with_api_sockets(&[&config.hosts[..], &config.cluster_hosts].concat()),
     );

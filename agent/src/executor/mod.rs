@@ -18,6 +18,7 @@ mod devices;
 pub mod docker;
 pub mod fake;
 pub mod files;
+pub mod job_standby;
 mod local_data;
 mod port_handover;
 mod process_exit;

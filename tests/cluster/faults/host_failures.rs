@@ -36,6 +36,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             &[
                 ("names resolve while the agent restarts", recovery::agent_restarts),
                 ("tasks reach the outside after a flush of nftables", recovery::firewall_is_flushed),
+                ("a job that completes without its agent outlasts a restart of dockerd", recovery::job_completes_unobserved),
                 ("a node that returns serves until the successors run", recovery::node_returns),
                 ("the mesh drops a task whose exit the engine does not report", recovery::exit_is_unreported),
             ],

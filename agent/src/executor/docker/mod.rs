@@ -104,6 +104,8 @@ pub struct DockerExecutor {
     resolver_dir: PathBuf,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: stop_origin::LiveRestore,
+    /// The containers whose program has ended by itself while the agent was stopped.
+    completed_jobs: BTreeSet<String>,
     disk_state: describe::DiskState,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
@@ -137,6 +139,7 @@ impl DockerExecutor {
             resolver_dir: resolver_dir.to_owned(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: stop_origin::LiveRestore::default(),
+            completed_jobs: BTreeSet::new(),
             disk_state: describe::DiskState::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
@@ -173,6 +176,10 @@ impl DockerExecutor {
     /// Without an archive, the log of a task ends with its container.
     pub(crate) fn with_log_archive(self, archive: LogArchive) -> Self {
         Self { log_archive: Some(archive), ..self }
+    }
+
+    pub(crate) fn with_completed_jobs(self, completed_jobs: BTreeSet<String>) -> Self {
+        Self { completed_jobs, ..self }
     }
 
     /// Subscribes to the status of the cluster networks, whose module is created after the executor. Only the first call has an effect.
@@ -502,7 +509,9 @@ impl Executor for DockerExecutor {
             networks::node_local::ensure_mesh_replies(&inspected).await;
             let Some(mut container) = self.api_sockets.container_with_health(&inspected) else { return Ok(None) };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
-            if let super::Phase::Exited(exit) = &mut container.phase {
+            if let super::Phase::Exited(exit) = &mut container.phase
+                && !self.completed_jobs.contains(id.as_str())
+            {
                 exit.stopped_by = stop_origin::observe_stop_origin(&self.client, &engine, &self.live_restore, &inspected).await?;
             }
             self.check_files(&inspected, container).map(Some)

@@ -79,7 +79,7 @@ struct ContainerRun<'a> {
 
 impl ContainerRun<'_> {
     /// Whether the container ended before the running engine started. That includes a program that ended by itself while the agent was
-    /// down, if the engine has restarted since: the engine keeps no record that tells the two apart.
+    /// down, if the engine has restarted since: only the journal of `job_standby.rs` tells the two apart.
     ///
     /// The API has no start time. Each start creates the network `bridge` anew, unless it is disabled, and the directory `runtimes`.
     async fn has_ended_with_engine(&self, live_restore: &LiveRestore) -> Result<bool, ExecutorError> {

@@ -88,6 +88,32 @@ pub(crate) fn firewall_is_flushed(cluster: &Cluster) -> Result<()> {
     wait_for_doctor(false)
 }
 
+pub(crate) fn job_completes_unobserved(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(2);
+    let program = format!("--entrypoint sh {WEB_1} -c 'until test -e /www/done; do sleep 0.1; done'");
+    create(cluster, &format!("--name once --mode replicated-job --restart-condition none {ON_WORKER} {program}"))?;
+    let wait_for_task = |state: &str| {
+        cluster.until(state, TIMEOUT, || cluster.tasks("once")?.pop().filter(|task| task["Status"]["State"] == state).context("not yet"))
+    };
+    let task = wait_for_task("running")?;
+    cluster.agent(2).stop()?;
+    let restart_engine_after_job = || {
+        host.sh(&format!("touch /proc/{}/root/www/done", task["Status"]["ContainerStatus"]["PID"]))?.ok()?;
+        cluster.until("the exit of the job and of its standby", TIMEOUT, || {
+            ensure!(host.exec("pgrep", &["--full", "job-standby|www/done"])?.code() == Some(1), "one runs");
+            Ok(())
+        })?;
+        host.stop_dockerd()?;
+        host.start_dockerd()
+    };
+    let restarted = restart_engine_after_job();
+    cluster.agent(2).start_again()?;
+    restarted?;
+    cluster.wait_ready(1, 1)?;
+    wait_for_task("complete")?;
+    remove(cluster, &["once"])
+}
+
 pub(crate) fn node_returns(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
     // A task becomes healthy only when the test creates this file in it.
