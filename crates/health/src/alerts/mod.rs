@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A channel receives a problem once, and then its end. Only a higher severity or a reminder repeats it.
-//! - A delivery is recorded after its success, so an election loses no message and repeats at most one for each channel.
+//! - A delivery is recorded at its start and confirmed after its success, so an election loses neither a message nor its all-clear.
 //! - The log changes only with an alert, a delivery or a failure, so a healthy cluster writes nothing.
 //! - Each channel has at most one open delivery, and no channel waits for another.
 

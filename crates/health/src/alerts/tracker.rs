@@ -30,6 +30,9 @@ const CLOSED_MAX: usize = 100;
 const FIRST_RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
+/// The severity of a notice whose delivery has begun. A new leader repeats that message, or sends the end of its problem.
+const UNCONFIRMED: Severity = Severity::Ok;
+
 /// The waits use the monotonic clock, so that a step of the wall clock sends nothing early.
 #[derive(Debug, Clone, Copy)]
 pub struct ClockReading {
@@ -105,6 +108,9 @@ impl AlertTracker {
             if channel.kind != ChannelKind::Heartbeat {
                 let first_retry = (channel.wait() / 2).min(FIRST_RETRY_MAX);
                 progress.not_before = clock.monotonic + (clock.wall.since(since) / 4).clamp(first_retry, RETRY_MAX);
+            }
+            for open in self.log.open.values_mut() {
+                open.notices.retain(|id, notice| *id != channel.id || notice.severity != UNCONFIRMED);
             }
             let failure = ChannelFailure { since, error };
             self.is_unsaved |= self.log.failures.insert(channel.id, failure.clone()) != Some(failure);
@@ -208,6 +214,13 @@ impl AlertTracker {
         } else {
             Some(self.collect_due_alerts(channel, clock)).filter(|alerts| !alerts.is_empty())?
         };
+        // The retries of a failing channel write nothing.
+        for alert in alerts.iter().filter(|_| !self.log.failures.contains_key(&channel.id)) {
+            if let Some(open) = self.log.open.get_mut(&alert.key).filter(|open| !open.notices.contains_key(&channel.id)) {
+                open.notices.insert(channel.id, Notice { at: clock.wall, severity: UNCONFIRMED });
+                self.is_unsaved = true;
+            }
+        }
         self.channels.entry(channel.id).or_default().sending = Some(alerts.clone());
         Some(Delivery { channel: channel.id, alerts })
     }
@@ -237,7 +250,7 @@ impl AlertTracker {
         let notice_of = |key: &str| self.log.open.get(key)?.notices.get(&channel.id);
         let firing = self.candidates.values().filter(|candidate| candidate.is_for(channel) && !candidate.is_silenced).filter_map(|it| {
             let reminder = if it.alert.severity == Severity::Error { ERROR_REMINDER } else { WARNING_REMINDER };
-            let listed_for = match (notice_of(&it.alert.key), it.error_since) {
+            let listed_for = match (notice_of(&it.alert.key).filter(|notice| notice.severity != UNCONFIRMED), it.error_since) {
                 (None, _) => clock.monotonic - it.listed_since,
                 (Some(notice), Some(since)) if notice.severity < Severity::Error => clock.monotonic - since,
                 (Some(notice), _) => clock.wall.since(notice.at).checked_sub(reminder)?,

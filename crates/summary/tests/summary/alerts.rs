@@ -19,6 +19,8 @@ struct Leader {
     tracker: AlertTracker,
     elapsed: Duration,
     failing: &'static str,
+    /// The deliveries arrive, and their responses do not.
+    loses_responses: bool,
     has_results: bool,
     writes: usize,
 }
@@ -27,8 +29,15 @@ impl Leader {
     /// Has the channel `ops` for the whole cluster.
     fn with_nodes(count: usize) -> Self {
         let world = World::with_nodes(count);
-        let mut leader =
-            Self { world, tracker: AlertTracker::default(), elapsed: Duration::ZERO, failing: "", has_results: true, writes: 0 };
+        let mut leader = Self {
+            world,
+            tracker: AlertTracker::default(),
+            elapsed: Duration::ZERO,
+            failing: "",
+            loses_responses: false,
+            has_results: true,
+            writes: 0,
+        };
         leader.add_channel("ops", ChannelKind::Webhook, &[]);
         leader
     }
@@ -75,7 +84,9 @@ impl Leader {
             let channel = &state.alerts().channels().find(|channel| channel.api.id == delivery.channel).unwrap().api;
             let result = if channel.name == self.failing { Err("refused".to_owned()) } else { Ok(()) };
             titles.extend(result.is_ok().then(|| format!("{} < {}", channel.name, Message::new(None, None, delivery.alerts).title)));
-            self.tracker.record_result(channel, result, clock);
+            if !self.loses_responses {
+                self.tracker.record_result(channel, result, clock);
+            }
         }
         if let Some(log) = self.tracker.unsaved_log() {
             let log = AlertLog { version: state.version(Key::AlertLog).unwrap_or_default(), ..log.clone() };
@@ -140,6 +151,18 @@ fn a_crash_loop_is_one_message_through_elections() {
     assert_eq!(leader.run(30), NOTHING);
     leader.elect();
     assert_eq!(leader.run(200), ["ops < Resolved: web runs 0 of 1 task"]);
+}
+
+#[test]
+fn an_election_during_a_delivery_loses_neither_the_message_nor_its_all_clear() {
+    for (state, expected) in [(NodeState::Down, "ops < Error: n1 is down"), (NodeState::Ready, "ops < Resolved: n1 is down")] {
+        let mut leader = Leader { loses_responses: true, ..Leader::with_nodes(2) };
+        leader.set_node_state("n1", NodeState::Down);
+        assert_eq!(leader.run(100), ["ops < Error: n1 is down"]);
+        leader.elect();
+        leader.set_node_state("n1", state);
+        assert_eq!(leader.run(200), [expected]);
+    }
 }
 
 #[test]
