@@ -1,6 +1,6 @@
 //! Sends the one alert that no leader can send. Each manager uses its own copy of the channels, and keeps its deliveries in memory.
 
-use super::{Notifier, survey_interval};
+use super::{AlertSender, Notifier, survey_interval};
 use crate::store::{Leadership, Store};
 use std::time::Duration;
 use swarm_health::{AlertTracker, NodeChecks, describe_missing_leader};
@@ -10,9 +10,9 @@ use swarm_types::NodeId;
 const INTERVAL_WITHOUT_CHANNELS: Duration = Duration::from_secs(60);
 
 /// Runs until the store stops. It is idle while this manager has a leader and owes no all-clear.
-pub(crate) async fn report_missing_leader(store: Store, manager: NodeId) {
+pub(crate) async fn report_missing_leader(store: Store, manager: NodeId, sender: AlertSender) {
     let mut leadership_rx = store.leadership();
-    let mut notifier = Notifier::new(AlertTracker::without_heartbeats());
+    let mut notifier = Notifier::new(AlertTracker::without_heartbeats(), sender);
     let mut since = None;
     loop {
         let is_missing = *leadership_rx.borrow_and_update() == Leadership::None;

@@ -12,4 +12,4 @@ mod notifier;
 
 pub(crate) use destination::{Destination, deliver};
 pub(crate) use missing_leader::report_missing_leader;
-pub(crate) use notifier::{Notifier, survey_interval};
+pub(crate) use notifier::{AlertSender, Notifier, survey_interval};

@@ -1,7 +1,7 @@
 //! Runs the deliveries of a tracker concurrently, and gives it their results.
 
-use super::deliver;
-use std::time::Duration;
+use futures_util::future::BoxFuture;
+use std::{sync::Arc, time::Duration};
 use swarm_health::{AlertTracker, ClockReading, Delivery, Message, NodeChecks, Problem};
 use swarm_state::State;
 use swarm_types::alerts::AlertChannel;
@@ -14,9 +14,13 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// A task may cost a survey 1.5 µs before the surveys take half a percent of a core.
 const INTERVAL_PER_TASK: Duration = Duration::from_micros(300);
 
+/// Delivers one message, or returns the reason of the failure.
+pub(crate) type AlertSender = Arc<dyn Fn(swarm_state::AlertChannel, Message) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Dropping it ends the open deliveries.
 pub(crate) struct Notifier {
     pub(crate) tracker: AlertTracker,
+    sender: AlertSender,
     deliveries: JoinSet<(AlertChannel, Result<(), String>)>,
     started_at: Instant,
 }
@@ -29,8 +33,8 @@ pub(crate) fn survey_interval(state: &State) -> Option<Duration> {
 }
 
 impl Notifier {
-    pub(crate) fn new(tracker: AlertTracker) -> Self {
-        Self { tracker, deliveries: JoinSet::new(), started_at: Instant::now() }
+    pub(crate) fn new(tracker: AlertTracker, sender: AlertSender) -> Self {
+        Self { tracker, sender, deliveries: JoinSet::new(), started_at: Instant::now() }
     }
 
     /// Starts the deliveries that are due. `origin` is that of the web UI.
@@ -42,10 +46,8 @@ impl Notifier {
         for Delivery { channel, alerts } in self.tracker.plan(state, problems, checks, clock) {
             let channel = state.alerts().channels().find(|stored| stored.api.id == channel).expect("the plan is for this state").clone();
             let message = Message::new(state.cluster().map(|cluster| cluster.id()), origin, alerts);
-            self.deliveries.spawn(async move {
-                let result = deliver(&channel, &message).await;
-                (channel.api, result)
-            });
+            let delivery = (self.sender)(channel.clone(), message);
+            self.deliveries.spawn(async move { (channel.api, delivery.await) });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{audit::RefusalLimiter, port::containers::NodeAccess, stack_policy::PolicyLocks, summaries::Summarizer};
 use crate::{
+    alerts::{AlertSender, deliver},
     ca::{ExternalCaClient, RenewalWindow},
     events::EventLog,
     logs::Logs,
@@ -76,6 +77,7 @@ pub struct Context {
     pub(super) findings: Arc<FindingsCache>,
     pub(crate) controller_failures: ControllerFailures,
     pub(crate) login_failures: watch::Sender<Vec<swarm_health::LoginFailure>>,
+    pub(crate) alert_sender: AlertSender,
     pub(super) problem_starts: Arc<std::sync::Mutex<swarm_health::StartTimes>>,
     pub(super) node_access: Option<NodeAccess>,
     pub(super) refusals: Arc<RefusalLimiter>,
@@ -110,6 +112,7 @@ impl Context {
             findings,
             controller_failures: ControllerFailures::default(),
             login_failures: watch::Sender::default(),
+            alert_sender: Arc::new(|channel, message| Box::pin(async move { deliver(&channel, &message).await })),
             problem_starts: Arc::default(),
             node_access: None,
             refusals: Arc::default(),
@@ -123,6 +126,12 @@ impl Context {
     #[must_use]
     pub fn with_clock(self, clock_fault: impl Fn() -> Option<ClockFault> + Send + Sync + 'static) -> Self {
         Self { clock_fault: Arc::new(clock_fault), ..self }
+    }
+
+    /// Replaces the network for the deliveries of alerts.
+    #[must_use]
+    pub fn with_alert_sender(self, alert_sender: AlertSender) -> Self {
+        Self { alert_sender, ..self }
     }
 
     /// Lets the API reach the containers of tasks and the volumes of nodes.

@@ -21,7 +21,8 @@ pub(crate) struct Alerts {
 
 impl Alerts {
     pub(crate) fn new(context: Context, term: &LeaderTerm) -> Self {
-        Self { context, notifier: Notifier::new(AlertTracker::resume(&term.store.state())), surveyed_at: None }
+        let notifier = Notifier::new(AlertTracker::resume(&term.store.state()), Arc::clone(&context.alert_sender));
+        Self { context, notifier, surveyed_at: None }
     }
 }
 

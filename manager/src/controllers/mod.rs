@@ -57,7 +57,8 @@ impl Dependencies {
         start.run(|_, _| root_rotation::RootRotation);
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| alerts::Alerts::new(it.context.clone(), term));
-        loops.spawn("alert of a missing leader", crate::alerts::report_missing_leader(store.clone(), self.context.node_id));
+        let sender = Arc::clone(&self.context.alert_sender);
+        loops.spawn("alert of a missing leader", crate::alerts::report_missing_leader(store.clone(), self.context.node_id, sender));
     }
 }
 

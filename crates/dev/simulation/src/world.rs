@@ -12,6 +12,7 @@ pub(crate) mod phases;
 mod rebalance;
 mod schedules;
 mod sidecars;
+mod trouble;
 mod volumes;
 mod whole_stack;
 
@@ -142,6 +143,8 @@ impl World {
         let engines = hosts.iter().enumerate().map(|(index, host)| (node_id(index), host.agent_setup.engine.clone()));
         let volumes = Arc::new(SimulatedVolumes::new(engines.collect()));
         hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Arc::clone(&volumes));
+        let webhook = hosts[0].manager_setup.webhook.clone();
+        hosts.iter_mut().for_each(|host| host.manager_setup.webhook = webhook.clone());
         let role = |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
         hosts[..initial_managers].iter_mut().for_each(|host| host.assigned_role = (0, Role::Manager));
         hosts[0].manager_setup.initial_nodes = Some((1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect());
@@ -381,6 +384,7 @@ impl World {
             if states.borrow().applied() > self.newest.applied() {
                 let state = states.borrow().clone();
                 checks::check(&self.newest, &state)?;
+                trouble::check_change(self, &state)?;
                 self.newest = state;
             }
         }
@@ -551,6 +555,7 @@ impl Host {
             removed: Arc::default(),
             host_access: None,
             volumes: Arc::default(),
+            webhook: Default::default(),
         };
         let agent_setup = agent::AgentSetup {
             host_index,

@@ -43,6 +43,11 @@ impl Engine {
         std::mem::take(&mut self.0.state().hooks.stopping)
     }
 
+    /// Returns the user whose login the agent had when it created the container.
+    pub(crate) fn registry_user(&self, task: TaskId) -> Option<String> {
+        self.0.state().hooks.registry_users.get(&task).cloned()
+    }
+
     /// Returns the first port or address conflict.
     pub(crate) fn violation(&self) -> Option<String> {
         self.0.state().hooks.violation.clone()
@@ -77,6 +82,7 @@ struct ContainerResources {
 #[derive(Default)]
 pub(crate) struct EngineMonitor {
     resources: BTreeMap<TaskId, ContainerResources>,
+    registry_users: BTreeMap<TaskId, String>,
     running: BTreeSet<TaskId>,
     stopped: Vec<TaskId>,
     stopping: Vec<TaskId>,
@@ -103,6 +109,7 @@ impl Hooks for EngineMonitor {
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {
         match operation {
             Operation::Create(config) => {
+                self.registry_users.extend(config.registry_auth.as_ref().and_then(|auth| Some((task, auth.field("username")?))));
                 let ports = config.host_ports.iter().map(|p| (p.protocol, p.published_port)).collect();
                 let addresses = config.attachments.iter().map(|a| (a.network, a.address.addr().into())).collect();
                 self.resources.insert(task, ContainerResources { ports, devices: config.host_settings.cdi_devices.clone(), addresses });

@@ -1,6 +1,6 @@
 //! Runs the real manager modules, wired as in the daemon, on a simulated disk and network.
 
-use super::{disk::Disk, volumes::SimulatedVolumes};
+use super::{disk::Disk, volumes::SimulatedVolumes, webhook::Webhook};
 use crate::{
     bug::Bug,
     net::{Connector, Delivery, Net},
@@ -70,6 +70,7 @@ pub(crate) struct ManagerSetup {
     /// Set once the manager was removed from Raft. Replaces the daemon's exit code.
     pub(crate) removed: Arc<Mutex<bool>>,
     pub(crate) volumes: Arc<SimulatedVolumes>,
+    pub(crate) webhook: Webhook,
 }
 
 /// Runs until the process is killed.
@@ -83,15 +84,7 @@ pub(crate) async fn run(setup: ManagerSetup) {
     let keys = Keys::open(&setup.dir, None).expect("keys");
     let disk = setup.disk.clone();
     let log = RaftLog::open_in_place(Box::new(setup.disk.clone()), &keys, move || disk.sync_time()).expect("a log");
-    // Small values, so that a short run includes snapshots and log purges.
-    let tuning = Tuning {
-        snapshot_interval: 60,
-        snapshot_interval_bytes: 40_000,
-        entries_for_slow_followers: 20,
-        bytes_for_slow_followers: 10_000,
-        ..Tuning::default()
-    };
-    let raft = RaftNode::open_on(log, &setup.dir, &keys, setup.raft_id, Arc::clone(&peers), &tuning).await.expect("consensus");
+    let raft = RaftNode::open_on(log, &setup.dir, &keys, setup.raft_id, Arc::clone(&peers), &raft_tuning()).await.expect("consensus");
     if *setup.joined.lock().expect("the lock is not poisoned") {
         raft.suspend();
     }
@@ -109,6 +102,8 @@ pub(crate) async fn run(setup: ManagerSetup) {
         swarm_manager::events::EventLog::default(),
         logs.clone(),
     );
+    let webhook = setup.webhook.clone();
+    let context = context.with_alert_sender(Arc::new(move |_, message| Box::pin(webhook.clone().receive(serde_json::json!(message)))));
     let docker_api = api::router(context.clone());
     let controllers = controllers::Dependencies {
         context: context.clone(),
@@ -143,6 +138,17 @@ pub(crate) async fn run(setup: ManagerSetup) {
     tokio::spawn(panic_on_failure(host_index, raft));
     while let Some(delivery) = deliveries.recv().await {
         tokio::spawn(serve(delivery, router.clone(), docker_api.clone(), setup.net.clone(), host_ip(host_index)));
+    }
+}
+
+/// Small values, so that a short run includes snapshots and log purges.
+fn raft_tuning() -> Tuning {
+    Tuning {
+        snapshot_interval: 60,
+        snapshot_interval_bytes: 40_000,
+        entries_for_slow_followers: 20,
+        bytes_for_slow_followers: 10_000,
+        ..Tuning::default()
     }
 }
 

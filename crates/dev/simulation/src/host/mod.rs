@@ -7,3 +7,4 @@ pub(super) mod kernel;
 pub(super) mod manager;
 pub(super) mod process;
 pub(super) mod volumes;
+pub(super) mod webhook;

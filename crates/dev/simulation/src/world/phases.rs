@@ -1,6 +1,8 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
-use super::{CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, volumes, whole_stack};
+use super::{
+    CLIENTS, World, autoscale, deployments, devices, distance, partitions, rebalance, schedules, sidecars, trouble, volumes, whole_stack,
+};
 use crate::{
     bug::Bug,
     client::{self, KEY_PREFIX, KEYS},
@@ -82,7 +84,9 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
     }
     world.bootstrap()?;
     if whole_stack::SEEDS.contains(&seed) {
+        trouble::start_admin(world);
         whole_stack::check_all_features(world)?;
+        trouble::check_incident(world)?;
         return check_histories(world);
     }
     world.inject_faults()?;
