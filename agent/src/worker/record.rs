@@ -125,6 +125,9 @@ impl TaskRecord {
         self.status.err = transition.err;
         if transition.state == TaskState::Failed {
             self.status.cause = self.failure_cause(observed).into_field();
+        } else if let (TaskState::Complete, Some(Container { phase: Phase::Exited(exit), .. })) = (transition.state, observed) {
+            let client_stopped = exit.stopped_by == Some(StopOrigin::Client);
+            self.status.cause = TaskCause { client_stopped, ..TaskCause::default() }.into_field();
         }
         self.status.truncate_texts();
         // As in Docker, the status includes the container from `Starting` on.

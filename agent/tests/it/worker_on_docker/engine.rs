@@ -56,7 +56,7 @@ async fn an_interrupted_program_does_not_complete_although_it_exits_with_0() {
         fixture.docker.wait_container(id, None::<WaitContainerOptions>).next().await.expect("a response").expect("exits with 0");
     }
     fixture.restart().await;
-    fixture.reaches(tasks[0].id, TaskState::Complete).await;
+    assert!(fixture.reaches(tasks[0].id, TaskState::Complete).await.cause.expect("it has a cause").client_stopped);
     assert_eq!(fixture.reaches(tasks[1].id, TaskState::Failed).await.err, "another client stopped the container");
     fixture.reaches(tasks[2].id, TaskState::Complete).await;
 

@@ -72,6 +72,7 @@ pub(super) fn may_exit(service: &Service) -> bool {
     const PERIOD_MIN_NANOS: i64 = 60_000_000_000;
     let policy = service.spec.task_template.restart_policy.as_ref();
     service.endpoint.ports.is_empty()
+        && !service.spec.labels.keys().any(|name| swarm_types::is_request_label(name))
         && policy.is_some_and(|it| it.condition != RestartCondition::Any || it.delay >= Some(PERIOD_MIN_NANOS))
 }
 

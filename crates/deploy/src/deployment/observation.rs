@@ -140,7 +140,8 @@ impl<'a> Observation<'a> {
         let container = self.service.current.spec.task_template.container_spec.as_ref();
         let health_test = container.and_then(|container| container.healthcheck.as_ref()?.test.first());
         let uptime = task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
-        health_test.is_some_and(|kind| kind != "NONE")
+        task.status.cause.as_ref().is_some_and(|cause| cause.client_stopped)
+            || health_test.is_some_and(|kind| kind != "NONE")
             || uptime >= SERVER_UPTIME_MIN
             || uptime > self.monitor() && awaited_conditions(state, self.service).next().is_some()
     }
@@ -183,7 +184,7 @@ impl<'a> Observation<'a> {
 fn must_keep_running(state: &State, service: &Service) -> bool {
     let spec = &service.current.spec;
     spec.endpoint_spec.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
-        || spec.labels.contains_key(swarm_types::ROUTE_LABEL)
+        || spec.labels.keys().any(|name| swarm_types::is_request_label(name))
         || awaited_conditions(state, service).any(|condition| condition == DependencyCondition::Healthy)
 }
 

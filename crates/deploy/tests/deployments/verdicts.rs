@@ -1,6 +1,6 @@
 use crate::world::World;
 use swarm_types::{
-    NodeState, TaskState,
+    NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{RollbackScope::*, ServicePhase},
 };
 
@@ -98,6 +98,7 @@ fn the_same_file_starts_a_server_that_has_exited_with_0() {
     for (file, uptime) in [
         ("db=1 on-failure; web=1 healthy:db", 0),
         ("db=1 once port", 0),
+        ("db=1 once traefik", 0),
         ("db=1 on-failure; web=1 started:db", 10),
         ("db=1 on-failure", 600),
     ] {
@@ -108,6 +109,16 @@ fn the_same_file_starts_a_server_that_has_exited_with_0() {
         assert!(world.running("db").is_empty(), "{file}");
         assert_eq!((&*world.deploy(file), world.running("db")), ("succeeded", vec!["1"]), "{file}");
     }
+}
+
+#[test]
+fn the_same_file_starts_any_program_that_a_client_has_stopped() {
+    let file = "db=1 on-failure";
+    let mut world = World::deployed(file);
+    let cause = TaskCause { client_stopped: true, ..TaskCause::default() }.into_field();
+    world.report_with("db", |status| TaskStatus { state: TaskState::Complete, cause: cause.clone(), ..status });
+    world.run_for(2);
+    assert_eq!((&*world.deploy(file), world.running("db")), ("succeeded", vec!["1"]));
 }
 
 #[test]

@@ -54,6 +54,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "x0" => spec["Mode"]["Replicated"]["Replicas"] = json!(0),
                 "on-failure" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "on-failure"}),
                 "nowhere" => spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.labels.ready==yes"]}),
+                "traefik" => spec["Labels"]["traefik.http.routers.a.rule"] = json!("Host(`a.test`)"),
                 "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
                 "minutely" => spec["Labels"]["swarm.schedule"] = json!("* * * * *"),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
@@ -171,10 +172,14 @@ impl World {
 
     /// Reports a status for each running task of a service.
     pub(crate) fn report(&mut self, name: &str, state: TaskState, err: &str) {
+        self.report_with(name, |status| TaskStatus { state, err: err.to_owned(), ..status });
+    }
+
+    pub(crate) fn report_with(&mut self, name: &str, edit: impl Fn(TaskStatus) -> TaskStatus) {
         let before = self.state.clone();
         let tasks = before.tasks_of_service(before.service_named(name).expect("the service exists").id);
         for task in tasks.filter(|task| task.status.state == TaskState::Running) {
-            let reports = [(task.id, TaskStatus { state, err: err.to_owned(), ..task.status.clone() })];
+            let reports = [(task.id, edit(task.status.clone()))];
             self.apply(Actor::Agent, record_statuses(&self.state, task.node_id.expect("a node"), &reports, self.time.now).changes);
         }
     }

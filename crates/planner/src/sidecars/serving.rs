@@ -2,7 +2,7 @@
 //!
 //! Invariant: a task leaves only while another one serves with all its sidecars. The update of a log shipper therefore causes no outage.
 
-use super::{sidecars_of, specs::has_routes};
+use super::sidecars_of;
 use crate::{
     planning_pass::PlanningPass,
     predicates::{is_live, template_needs_ingress},
@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;
-use swarm_types::{ServiceId, TaskState};
+use swarm_types::{ServiceId, TaskState, is_request_label};
 
 /// Must follow the decisions about the `reconciled` services, so that the batch that stops a sidecar also marks its primary.
 pub(crate) fn mark_awaiting_primaries(pass: &mut PlanningPass<'_>, reconciled: &BTreeSet<ServiceId>) {
@@ -53,5 +53,7 @@ fn starting_sidecar(pass: &PlanningPass<'_>, sidecar: ServiceId, primary: &Task)
 /// Whether the task serves a published port or a route that other tasks can take over. No other task serves its host-mode ports.
 fn is_balanced(pass: &PlanningPass<'_>, task: &Task) -> bool {
     let Some(spec) = pass.state.spec(task.spec) else { return false };
-    task.can_serve() && task.open_ports().is_empty() && (template_needs_ingress(spec) || has_routes(&spec.service_labels))
+    task.can_serve()
+        && task.open_ports().is_empty()
+        && (template_needs_ingress(spec) || spec.service_labels.keys().any(|name| is_request_label(name)))
 }

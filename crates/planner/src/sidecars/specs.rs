@@ -2,17 +2,15 @@
 
 use swarm_state::State;
 use swarm_types::{
-    Labels, ReplicatedService, ServiceSpec,
+    ReplicatedService, ServiceSpec,
     access::stack_of,
     host_access::HostOption,
-    is_default,
+    is_default, is_request_label,
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL, SidecarSharing, is_sidecar, primary_name},
 };
 
 /// A task and its sidecars are created in one batch.
 const SIDECARS_MAX: usize = 8;
-/// The starts of the labels that decide on the requests of a task.
-const ROUTE_LABELS: [&str; 3] = ["swarm.route", "traefik.http.", "traefik.tcp."];
 /// The starts of the labels that decide on the count or the node of a task.
 const PRIMARY_LABELS: [&str; 3] = ["swarm.canary", "swarm.autoscale", "swarm.placement."];
 
@@ -79,12 +77,8 @@ fn find_primary_setting(spec: &ServiceSpec) -> Option<String> {
         ("a placement preference", !placement.preferences.is_empty()),
         ("a limit of replicas per node", placement.max_replicas > 0),
     ];
-    let label = spec.labels.keys().find(|name| ROUTE_LABELS.iter().chain(&PRIMARY_LABELS).any(|start| name.starts_with(start)));
+    let label = spec.labels.keys().find(|name| is_request_label(name) || PRIMARY_LABELS.iter().any(|start| name.starts_with(start)));
     settings.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned()).or(label.map(|name| format!("the label {name}")))
-}
-
-pub(super) fn has_routes(labels: &Labels) -> bool {
-    labels.keys().any(|name| ROUTE_LABELS.iter().any(|start| name.starts_with(start)))
 }
 
 /// Checks a spec against its primary and its sidecars, which may be created in any order. The result for a service of a stack depends on

@@ -9,6 +9,12 @@ pub const CERTIFICATE_LABEL: &str = "swarm.certificate";
 /// The label with a service's routes. The options of the routes are labels with this name, a dot and a suffix.
 pub const ROUTE_LABEL: &str = "swarm.route";
 
+/// Whether the label decides on the requests of a task, in our form or in Traefik's.
+#[must_use]
+pub fn is_request_label(name: &str) -> bool {
+    [ROUTE_LABEL, "traefik.http.", "traefik.tcp."].iter().any(|start| name.starts_with(start))
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProxySpec {

@@ -137,6 +137,9 @@ pub struct TaskCause {
     /// The container ended because its engine or its host stopped.
     #[serde(skip_serializing_if = "is_default")]
     pub engine_stopped: bool,
+    /// The program exited with 0 after a client of the engine had sent it a signal, as `docker stop` does.
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_stopped: bool,
     /// The kernel killed a process of the container for lack of memory.
     #[serde(rename = "OOMKilled", skip_serializing_if = "is_default")]
     pub oom_killed: bool,
