@@ -76,6 +76,7 @@ impl Reason {
     #[must_use]
     pub fn of_fault(state: &State, task: &Task, now: Timestamp) -> Self {
         match task.status.state {
+            TaskState::Complete if crate::is_stopped_by_client(task) => Self::new("a client of the engine stopped the container", ""),
             TaskState::Complete => Self::new("the container exited with code 0, but a service must keep running", RUN_IN_FOREGROUND),
             TaskState::Shutdown if task.status.err.is_empty() => Self::new("the task was stopped", ""),
             _ => Self::of(state, task, now),

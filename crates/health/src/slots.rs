@@ -1,5 +1,6 @@
 //! Decides the phase of a task, and whether a fault keeps its slot from running.
 
+use crate::servers::is_missed;
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{ended_by_itself, is_desired, is_on_node, is_slow_start, is_unschedulable, is_up_to_date};
@@ -113,7 +114,11 @@ impl Fault {
     pub(crate) fn find(state: &State, task: &Arc<Task>, ended: Option<&Arc<Task>>, now: Timestamp) -> Option<Self> {
         let (kind, task) = match task.status.state {
             // The end of a run in a loop keeps the fault until the successor exists.
-            TaskState::Complete if task.desired_state != TaskState::Running && !has_limited_restarts(state, task) => return None,
+            TaskState::Complete
+                if task.desired_state != TaskState::Running && !has_limited_restarts(state, task) && !is_missed(state, task) =>
+            {
+                return None;
+            }
             _ if !is_desired(task) => (FaultKind::NotRestarted, task),
             TaskState::Failed | TaskState::Rejected => (FaultKind::Restarting, task),
             _ if is_blocked(state, task, now) => (FaultKind::Blocked, task),

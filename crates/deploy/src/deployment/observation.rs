@@ -1,11 +1,10 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
-use crate::history::revision_of;
 use std::{collections::BTreeMap, time::Duration};
-use swarm_health::Reason;
+use swarm_health::{Reason, awaited_conditions, is_stopped_by_client, must_keep_running};
 use swarm_planner::{ended_by_itself, is_desired, is_unschedulable, is_up_to_date, job_size, parse_constraints, replicas};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp, access::stack_of, deploy::DependencyCondition};
+use swarm_types::{Availability, NodeId, NodeState, RestartCondition, TaskState, Timestamp};
 
 /// A slot with this many failures is in a crash loop.
 const CRASH_LOOP_FAILURES: usize = 3;
@@ -140,7 +139,7 @@ impl<'a> Observation<'a> {
         let container = self.service.current.spec.task_template.container_spec.as_ref();
         let health_test = container.and_then(|container| container.healthcheck.as_ref()?.test.first());
         let uptime = task.running_since.map(|since| task.updated_at.since(since)).unwrap_or_default();
-        task.status.cause.as_ref().is_some_and(|cause| cause.client_stopped)
+        is_stopped_by_client(task)
             || health_test.is_some_and(|kind| kind != "NONE")
             || uptime >= SERVER_UPTIME_MIN
             || uptime > self.monitor() && awaited_conditions(state, self.service).next().is_some()
@@ -178,22 +177,6 @@ impl<'a> Observation<'a> {
         let task = self.exhausted.first().or(blocked).copied().or(self.last_failure);
         task.map(|task| Reason::of_fault(state, task, task.updated_at).text).filter(|text| !text.is_empty())
     }
-}
-
-/// Whether clients or other services need a running task, so that even an exit with 0 is a failure.
-fn must_keep_running(state: &State, service: &Service) -> bool {
-    let spec = &service.current.spec;
-    spec.endpoint_spec.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
-        || spec.labels.keys().any(|name| swarm_types::is_request_label(name))
-        || awaited_conditions(state, service).any(|condition| condition == DependencyCondition::Healthy)
-}
-
-/// Returns the conditions with which the other services of the stack's newest deployment depend on this one.
-fn awaited_conditions<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = DependencyCondition> {
-    let spec = &service.current.spec;
-    let stack = stack_of(&spec.labels).and_then(|name| state.stacks().named(name));
-    let services = stack.into_iter().flat_map(move |stack| &revision_of(state, stack.deployment.target).services);
-    services.flat_map(|other| &other.depends_on).filter(move |entry| entry.service == spec.name).map(|entry| entry.condition)
 }
 
 /// Whether the agent may run the container of a job's task at this moment.

@@ -73,6 +73,23 @@ fn each_cause_has_plain_words_and_a_fix_ends_it() {
 }
 
 #[test]
+fn an_exit_with_0_is_an_error_for_a_server_and_after_a_stop() {
+    let port = json!([{"PublishMode": "host", "TargetPort": 80}]);
+    for (ports, client_stopped, errors) in [(json!([]), false, 0), (json!([]), true, 1), (port, false, 1)] {
+        let mut world = World::with_nodes(1);
+        world.cause.client_stopped = client_stopped;
+        world.deploy(
+            "db",
+            "exit",
+            json!({"TaskTemplate": {"RestartPolicy": {"Condition": "on-failure"}}, "EndpointSpec": {"Ports": ports}}),
+        );
+        world.run(20);
+        let problems = Vec::from_iter(world.find_problems().into_iter().map(|problem| (problem.severity, problem.title)));
+        assert_eq!(problems, vec![(swarm_types::Severity::Error, "db runs 0 of 1 task".to_owned()); errors]);
+    }
+}
+
+#[test]
 fn a_problem_names_what_dockers_text_omits() {
     let oom_killed = TaskCause { oom_killed: true, ..TaskCause::default() };
     let engine_stopped = TaskCause { engine_stopped: true, ..TaskCause::default() };

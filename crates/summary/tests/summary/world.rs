@@ -106,7 +106,7 @@ impl World {
             state,
             err: err.into(),
             container_status,
-            cause: self.cause.clone().into_field().filter(|_| state == TaskState::Failed),
+            cause: self.cause.clone().into_field().filter(|_| matches!(state, TaskState::Failed | TaskState::Complete)),
             timestamp: self.now,
             ..TaskStatus::default()
         })
